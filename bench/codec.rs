@@ -4,17 +4,17 @@ use std::hint::black_box;
 
 use bytes::{Bytes, BytesMut};
 use criterion::{Criterion, Throughput};
-use vltava::internals::types::Uuid;
-use vltava::internals::wire::codec::{Reader, Writer};
-use vltava::internals::wire::message::Message;
-use vltava::internals::wire::messages::fetch::{
+use vltava_protocol::types::Uuid;
+use vltava_protocol::wire::codec::{Reader, Writer};
+use vltava_protocol::wire::message::Message;
+use vltava_protocol::wire::messages::fetch::{
     FetchPartition, FetchRequest, FetchResponse, FetchTopic, FetchableTopicResponse, PartitionData,
 };
-use vltava::internals::wire::messages::metadata::{
+use vltava_protocol::wire::messages::metadata::{
     MetadataRequest, MetadataResponse, MetadataResponseBroker, MetadataResponsePartition,
     MetadataResponseTopic,
 };
-use vltava::internals::wire::messages::produce::{
+use vltava_protocol::wire::messages::produce::{
     PartitionProduceData, PartitionProduceResponse, ProduceRequest, ProduceResponse,
     TopicProduceData, TopicProduceResponse,
 };

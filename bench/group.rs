@@ -19,14 +19,14 @@ use bytes::Bytes;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
-use vltava::internals::types::Uuid;
-use vltava::internals::wire::exchange;
-use vltava::internals::wire::message::Request;
-use vltava::internals::wire::messages::consumer_group_heartbeat::{
+use vltava_protocol::types::Uuid;
+use vltava_protocol::wire::exchange;
+use vltava_protocol::wire::message::Request;
+use vltava_protocol::wire::messages::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, TopicPartitions,
 };
-use vltava::internals::wire::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
-use vltava::internals::wire::messages::find_coordinator::FindCoordinatorRequest;
+use vltava_protocol::wire::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
+use vltava_protocol::wire::messages::find_coordinator::FindCoordinatorRequest;
 
 use process::Process;
 use scratch::scratch;

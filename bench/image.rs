@@ -5,10 +5,10 @@
 use criterion::{Criterion, criterion_group, criterion_main};
 use std::hint::black_box;
 
-use vltava::internals::metadata::snapshot::{self, Contents, SnapshotId};
-use vltava::internals::metadata::{Delta, Image, MetadataVersion, Provenance};
-use vltava::internals::types::Uuid;
-use vltava::internals::wire::stored::metadata::{
+use vltava_cluster::metadata::snapshot::{self, Contents, SnapshotId};
+use vltava_cluster::metadata::{Delta, Image, MetadataVersion, Provenance};
+use vltava_protocol::types::Uuid;
+use vltava_protocol::wire::stored::metadata::{
     FeatureLevelRecord, MetadataRecord, PartitionChangeRecord, PartitionRecord, TopicRecord,
 };
 

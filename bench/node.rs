@@ -15,17 +15,17 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
-use vltava::internals::types::Uuid;
-use vltava::internals::wire::exchange;
-use vltava::internals::wire::message::Request;
-use vltava::internals::wire::messages::api_versions::ApiVersionsRequest;
-use vltava::internals::wire::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
-use vltava::internals::wire::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
-use vltava::internals::wire::messages::metadata::{MetadataRequest, MetadataRequestTopic};
-use vltava::internals::wire::messages::produce::{
+use vltava_protocol::types::Uuid;
+use vltava_protocol::wire::exchange;
+use vltava_protocol::wire::message::Request;
+use vltava_protocol::wire::messages::api_versions::ApiVersionsRequest;
+use vltava_protocol::wire::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
+use vltava_protocol::wire::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use vltava_protocol::wire::messages::metadata::{MetadataRequest, MetadataRequestTopic};
+use vltava_protocol::wire::messages::produce::{
     PartitionProduceData, ProduceRequest, TopicProduceData,
 };
-use vltava::internals::wire::records::BatchBuilder;
+use vltava_protocol::wire::records::BatchBuilder;
 
 use process::Process;
 use scratch::scratch;

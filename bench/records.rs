@@ -6,8 +6,8 @@ use std::hint::black_box;
 
 use bytes::Bytes;
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
-use vltava::internals::wire::compression::Codec;
-use vltava::internals::wire::records::{
+use vltava_protocol::wire::compression::Codec;
+use vltava_protocol::wire::records::{
     BatchBuilder, Depth, Options, Target, check, checksum, split,
 };
 

@@ -3,28 +3,12 @@
 //! The words come from the help texts, which are also the schema of the parsers, so the two cannot disagree.
 
 use std::collections::BTreeSet;
+use std::sync::LazyLock;
 
-use super::{COMMANDS, complain, say};
+use super::{complain, say};
 
-/// The help texts of the commands, sub-commands included.
-pub(super) const HELP: &[(&str, &[&str])] = &[
-    ("acls", &[include_str!("usage/acls.txt")]),
-    ("backup", &[include_str!("usage/backup.txt")]),
-    ("broker-api-versions", &[include_str!("usage/broker-api-versions.txt")]),
-    ("client-compatibility-test", &[include_str!("usage/client-compatibility-test.txt")]),
-    ("client-metrics", &[include_str!("usage/client-metrics.txt")]),
-    (
-        "cluster",
-        &[
-            include_str!("usage/cluster.txt"),
-            include_str!("usage/cluster-api-versions.txt"),
-            include_str!("usage/cluster-id.txt"),
-            include_str!("usage/cluster-list-endpoints.txt"),
-            include_str!("usage/cluster-status.txt"),
-            include_str!("usage/cluster-unregister.txt"),
-            include_str!("usage/cluster-unregister-controller.txt"),
-        ],
-    ),
+/// The help texts of the commands that are no tools.
+const OWN: &[(&str, &[&str])] = &[
     (
         "config",
         &[
@@ -33,58 +17,11 @@ pub(super) const HELP: &[(&str, &[&str])] = &[
             include_str!("usage/config-docs.txt"),
         ],
     ),
-    ("configs", &[include_str!("usage/configs.txt")]),
-    ("console-consumer", &[include_str!("usage/console-consumer.txt")]),
-    ("console-producer", &[include_str!("usage/console-producer.txt")]),
-    ("console-share-consumer", &[include_str!("usage/console-share-consumer.txt")]),
-    ("groups", &[include_str!("usage/groups.txt")]),
-    ("consumer-groups", &[include_str!("usage/consumer-groups.txt")]),
-    ("consumer-perf-test", &[include_str!("usage/consumer-perf-test.txt")]),
     ("container", &[include_str!("usage/container.txt")]),
-    ("delegation-tokens", &[include_str!("usage/delegation-tokens.txt")]),
-    ("delete-records", &[include_str!("usage/delete-records.txt")]),
-    ("drain", &[include_str!("usage/drain.txt")]),
-    ("dump-log", &[include_str!("dump_log/usage.txt")]),
-    ("e2e-latency", &[include_str!("usage/e2e-latency.txt")]),
-    (
-        "features",
-        &[
-            include_str!("usage/features.txt"),
-            include_str!("usage/features-describe.txt"),
-            include_str!("usage/features-upgrade.txt"),
-            include_str!("usage/features-downgrade.txt"),
-            include_str!("usage/features-disable.txt"),
-            include_str!("usage/features-version-mapping.txt"),
-            include_str!("usage/features-feature-dependencies.txt"),
-        ],
-    ),
-    ("get-offsets", &[include_str!("usage/get-offsets.txt")]),
-    ("leader-election", &[include_str!("usage/leader-election.txt")]),
-    ("log-dirs", &[include_str!("usage/log-dirs.txt")]),
-    (
-        "metadata-quorum",
-        &[
-            include_str!("usage/metadata-quorum.txt"),
-            include_str!("usage/metadata-quorum-describe.txt"),
-            include_str!("usage/metadata-quorum-add-controller.txt"),
-            include_str!("usage/metadata-quorum-remove-controller.txt"),
-        ],
-    ),
     ("man", &[super::man::USAGE]),
-    ("metadata-shell", &[include_str!("usage/metadata-shell.txt")]),
-    ("producer-perf-test", &[include_str!("usage/producer-perf-test.txt")]),
-    ("reassign-partitions", &[include_str!("usage/reassign-partitions.txt")]),
-    ("rebalance", &[include_str!("usage/rebalance.txt")]),
-    ("replica-verification", &[include_str!("usage/replica-verification.txt")]),
-    ("restore", &[include_str!("usage/restore.txt")]),
-    ("roll", &[include_str!("usage/roll.txt")]),
-    ("why", &[include_str!("usage/why.txt")]),
     ("dev", &[include_str!("usage/dev.txt")]),
     ("server", &[include_str!("usage/server.txt")]),
     ("server-start", &[include_str!("usage/server.txt")]),
-    ("share-consumer-perf-test", &[include_str!("usage/share-consumer-perf-test.txt")]),
-    ("share-groups", &[include_str!("usage/share-groups.txt")]),
-    ("streams-groups", &[include_str!("usage/streams-groups.txt")]),
     ("sim", &[super::sim::USAGE]),
     ("status", &[super::status::USAGE]),
     (
@@ -97,23 +34,14 @@ pub(super) const HELP: &[(&str, &[&str])] = &[
             include_str!("storage/help/feature-dependencies.txt"),
         ],
     ),
-    ("topics", &[include_str!("usage/topics.txt")]),
-    (
-        "transactions",
-        &[
-            include_str!("usage/transactions.txt"),
-            include_str!("usage/transactions-list.txt"),
-            include_str!("usage/transactions-describe.txt"),
-            include_str!("usage/transactions-describe-producers.txt"),
-            include_str!("usage/transactions-abort.txt"),
-            include_str!("usage/transactions-find-hanging.txt"),
-            include_str!("usage/transactions-force-terminate.txt"),
-        ],
-    ),
-    ("verifiable-consumer", &[include_str!("usage/verifiable-consumer.txt")]),
-    ("verifiable-share-consumer", &[include_str!("usage/verifiable-share-consumer.txt")]),
-    ("verifiable-producer", &[include_str!("usage/verifiable-producer.txt")]),
 ];
+
+/// The help texts of all commands, sub-commands included, by the commands' names.
+pub(super) static HELP: LazyLock<Vec<(&str, &[&str])>> = LazyLock::new(|| {
+    let mut all = [OWN, vltava_tools::cli::HELP].concat();
+    all.sort_unstable();
+    all
+});
 
 /// Runs the command and returns the exit code.
 pub(super) fn run(args: &[String]) -> i32 {
@@ -131,7 +59,7 @@ pub(super) fn run(args: &[String]) -> i32 {
 }
 
 fn commands() -> String {
-    COMMANDS.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(" ")
+    super::commands().map(|(name, _)| *name).collect::<Vec<_>>().join(" ")
 }
 
 /// The completions of a command: its sub-commands and its options.
@@ -189,7 +117,7 @@ fn zsh() -> String {
 fn fish() -> String {
     let mut text =
         format!("complete -c vltava -n __fish_use_subcommand -f -a \"{}\"\n", commands());
-    for (name, help) in HELP {
+    for (name, help) in HELP.iter() {
         let words = words(help).join(" ");
         text.push_str(&format!(
             "complete -c vltava -n \"__fish_seen_subcommand_from {name}\" -a \"{words}\"\n"
@@ -205,7 +133,7 @@ mod tests {
     #[test]
     fn every_tool_has_its_words() {
         let known = |name: &str| HELP.iter().any(|(known, _)| *known == name);
-        for (name, _) in COMMANDS.iter().filter(|(name, _)| *name != "completions") {
+        for (name, _) in crate::cli::commands().filter(|(name, _)| *name != "completions") {
             assert!(known(name), "nothing completes {name}");
         }
     }
@@ -225,8 +153,8 @@ mod tests {
 
     #[test]
     fn every_text_belongs_to_a_command() {
-        for (name, _) in HELP {
-            assert!(COMMANDS.iter().any(|(command, _)| command == name), "{name}");
+        for (name, _) in HELP.iter() {
+            assert!(crate::cli::commands().any(|(command, _)| command == name), "{name}");
         }
     }
 }

@@ -3,75 +3,22 @@
 //! `vltava COMMAND …`, or a link to the binary named `kafka-COMMAND.sh` or `kafka-COMMAND`. Exit codes: 0 done,
 //! 1 failed, 2 not understood (Kafka's tools: 1 for both).
 
-mod acls;
-mod argparse;
-mod backup;
-mod broker_api_versions;
-mod brokers;
-mod client_compatibility_test;
-mod client_config;
-mod client_metrics;
-mod cluster;
-mod cluster_status;
-mod command;
 mod completions;
 mod config;
-mod configs;
-mod console_consumer;
-mod console_producer;
-mod consumer;
-mod consumer_groups;
-mod consumer_perf_test;
 mod container;
-mod delegation_tokens;
-mod delete_records;
 mod dev;
 mod dev_cluster;
 mod dev_secure;
-mod drain;
-mod dump_log;
-mod e2e_latency;
-mod features;
-mod get_offsets;
-mod group_types;
-mod groups;
-mod hash_order;
 mod hello;
-mod json;
-mod leader_election;
-mod log_dirs;
+mod log_writer;
 mod man;
-mod metadata_quorum;
-mod metadata_shell;
-mod options;
-mod pace;
-mod producer;
-mod producer_perf_test;
-mod progress;
-mod reassign_partitions;
-mod rebalance;
 mod replacements;
-mod replica_verification;
-mod roll;
 mod server;
-mod settings;
-mod share_consumer;
-mod share_consumer_perf_test;
-mod share_groups;
 mod sim;
 mod status;
 mod storage;
-mod streams_groups;
-mod time;
-mod tool;
-mod topics;
-mod transactions;
-mod units;
-mod user_file;
-mod verifiable_consumer;
-mod verifiable_producer;
-mod verifiable_share_consumer;
-mod why;
+
+use vltava_tools::cli::{Command, TOOLS, argparse, client_config, complain, releases, say, tool};
 
 const USAGE: &str = "\
 usage: vltava COMMAND [OPTIONS]
@@ -107,7 +54,7 @@ Kafka's tools, with their options and output
 ";
 
 /// Runs the command of `arguments`, which begin with the program's own name. Returns the exit code.
-pub fn run(arguments: &[String]) -> i32 {
+pub(crate) fn run(arguments: &[String]) -> i32 {
     let (program, rest) = arguments
         .split_first()
         .map_or(("vltava", arguments), |(first, rest)| (first.as_str(), rest));
@@ -127,11 +74,8 @@ fn tool_of_link(program: &str) -> Option<String> {
     Some(name.strip_suffix(".sh").unwrap_or(name).to_owned())
 }
 
-/// The name of a command, and the function that runs it: from the arguments behind the name to the exit code.
-type Command = (&'static str, fn(&[String]) -> i32);
-
-/// Every command.
-static COMMANDS: &[Command] = &[
+/// The commands that need a node, or know all other commands.
+static OWN: &[Command] = &[
     ("server", server::run),
     ("server-start", server::run),
     ("dev", dev::run),
@@ -139,52 +83,18 @@ static COMMANDS: &[Command] = &[
     ("container", container::run),
     ("status", status::run),
     ("storage", storage::run),
-    ("dump-log", dump_log::run),
-    ("backup", backup::run_backup),
-    ("restore", backup::run_restore),
-    ("topics", topics::run),
-    ("acls", acls::run),
-    ("configs", configs::run),
-    ("console-consumer", console_consumer::run),
-    ("consumer-groups", consumer_groups::run),
-    ("groups", groups::run),
-    ("console-producer", console_producer::run),
-    ("get-offsets", get_offsets::run),
-    ("delete-records", delete_records::run),
-    ("log-dirs", log_dirs::run),
-    ("broker-api-versions", broker_api_versions::run),
-    ("leader-election", leader_election::run),
-    ("reassign-partitions", reassign_partitions::run),
-    ("producer-perf-test", producer_perf_test::run),
-    ("consumer-perf-test", consumer_perf_test::run),
-    ("e2e-latency", e2e_latency::run),
-    ("verifiable-producer", verifiable_producer::run),
-    ("verifiable-consumer", verifiable_consumer::run),
-    ("cluster", cluster::run),
-    ("client-metrics", client_metrics::run),
-    ("console-share-consumer", console_consumer::run_share),
-    ("share-consumer-perf-test", share_consumer_perf_test::run),
-    ("verifiable-share-consumer", verifiable_share_consumer::run),
-    ("share-groups", share_groups::run),
-    ("streams-groups", streams_groups::run),
-    ("client-compatibility-test", client_compatibility_test::run),
-    ("replica-verification", replica_verification::run),
-    ("delegation-tokens", delegation_tokens::run),
-    ("transactions", transactions::run),
-    ("features", features::run),
-    ("metadata-quorum", metadata_quorum::run),
-    ("metadata-shell", metadata_shell::run),
     ("sim", sim::run),
-    ("drain", drain::run),
-    ("rebalance", rebalance::run),
-    ("roll", roll::run),
-    ("why", why::run),
     ("completions", completions::run),
     ("man", man::run),
 ];
 
+/// Every command.
+fn commands() -> impl Iterator<Item = &'static Command> {
+    OWN.iter().chain(TOOLS)
+}
+
 fn dispatch(command: &str, arguments: &[String]) -> i32 {
-    if let Some((_, run)) = COMMANDS.iter().find(|(name, _)| *name == command) {
+    if let Some((_, run)) = commands().find(|(name, _)| *name == command) {
         return run(arguments);
     }
     match command {
@@ -207,17 +117,4 @@ fn usage(code: i32) -> i32 {
         complain(USAGE)
     }
     code
-}
-
-/// Writes to standard output. Errors are ignored: the reader may be gone.
-pub(crate) fn say(text: &str) {
-    use std::io::Write;
-    let mut out = std::io::stdout().lock();
-    let _ = out.write_all(text.as_bytes()).and_then(|()| out.flush());
-}
-
-/// Writes to standard error.
-pub(crate) fn complain(text: &str) {
-    use std::io::Write;
-    let _ = std::io::stderr().lock().write_all(text.as_bytes());
 }

@@ -2,18 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::io::IsTerminal;
 use std::path::Path;
 
-use tracing_subscriber::layer::SubscriberExt as _;
-use tracing_subscriber::util::SubscriberInitExt as _;
-use tracing_subscriber::{EnvFilter, fmt, reload};
-
 use super::argparse::{Parsed, Program, Stop};
+use super::log_writer::start_logging;
 use super::{complain, say};
 use crate::config::{Config, Sources};
 use crate::error::Error;
-use crate::{logging, node};
+use crate::node;
 
 const SERVER: Program =
     Program { name: "vltava server", help: include_str!("usage/server.txt"), commands: &[] };
@@ -134,28 +130,6 @@ fn text_of(
         }
     }
     Ok(found)
-}
-
-/// Logs to standard error what `RUST_LOG` asks for, else what `log` does. `as_json` makes an object of each line.
-fn start_logging(log: &str, as_json: bool) {
-    let asked = std::env::var("RUST_LOG").ok().filter(|text| EnvFilter::try_new(text).is_ok());
-    let base = asked.unwrap_or_else(|| log.to_owned());
-    let (filter, handle) = reload::Layer::new(EnvFilter::new(&base));
-    let no_color = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
-    let colors = std::io::stderr().is_terminal() && !no_color;
-    let text = || fmt::layer().with_ansi(colors).with_writer(std::io::stderr);
-    let json = || fmt::layer().json().flatten_event(true).with_writer(std::io::stderr);
-    let layers = tracing_subscriber::registry()
-        .with(filter)
-        .with((!as_json).then(text))
-        .with(as_json.then(json));
-    // A second start in one process (tests) keeps the first's.
-    if layers.try_init().is_ok() {
-        logging::start(&base, move |directives| {
-            // Fails only when nothing writes the log any more.
-            let _ = handle.reload(EnvFilter::new(directives));
-        });
-    }
 }
 
 #[cfg(test)]

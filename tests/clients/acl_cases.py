@@ -1,6 +1,6 @@
 """The users that ask for a matrix of permissions, with their ACLs, and the settings of a node that knows them.
 
-The table in `src/api/permissions.rs` says which permissions an API needs. For each API some users get these in
+The table in `src/requests/api/permissions.rs` says which permissions an API needs. For each API some users get these in
 different ways, and others nearly.
 """
 
@@ -46,7 +46,7 @@ class Acl(NamedTuple):
 def permissions() -> Permissions:
     """The operations and kinds of resources that each API asks for."""
     found: Permissions = {}
-    table = (SOURCE / "api" / "permissions.rs").read_text()
+    table = (SOURCE / "requests" / "api" / "permissions.rs").read_text()
     for api, operation, kind in re.findall(r"^    [A-Z_]+: +(\w+), +(\w+), +(\w+), +\w+, +\w+;", table, re.MULTILINE):
         pairs = found.setdefault(api, [])
         if (operation, kind) not in pairs:
@@ -57,7 +57,7 @@ def permissions() -> Permissions:
 def served() -> dict[str, list[str]]:
     """The listeners of each API."""
     found: dict[str, list[str]] = {}
-    table = (SOURCE / "api" / "table.rs").read_text()
+    table = (SOURCE / "requests" / "api" / "table.rs").read_text()
     for api, listeners in re.findall(r"^    row\(ApiKey::(\w+), (\w+),", table, re.MULTILINE):
         both = listeners == "BOTH"
         found.setdefault(api, []).extend(["broker", "controller"] if both else [listeners.lower()])

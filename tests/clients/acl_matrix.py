@@ -38,7 +38,7 @@ HERE = TOPICS[:2]
 
 def errors() -> dict[int, str]:
     """Kafka's names of the error codes."""
-    table = (SOURCE / "error.rs").read_text()
+    table = (SOURCE / "protocol" / "error.rs").read_text()
     return {int(code): name for code, name in re.findall(r'^ +\w+ = (-?\d+), "(\w+)", \w+, ', table, re.MULTILINE)}
 
 

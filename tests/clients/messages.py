@@ -1,6 +1,6 @@
 """Requests of every API as dictionaries, for tests that need more than a client offers.
 
-The schemas are those of `src/wire`. A field that a request leaves out has its default.
+The schemas are those of `src/protocol/wire`. A field that a request leaves out has its default.
 """
 
 import re
@@ -11,7 +11,7 @@ from functools import cache
 from pathlib import Path
 from typing import Any, NamedTuple
 
-WIRE = Path(__file__).parents[2] / "src" / "wire"
+WIRE = Path(__file__).parents[2] / "src" / "protocol" / "wire"
 LAST = 2**15 - 1
 
 NUMBERS = {"bool": "?", "i8": "b", "i16": "h", "u16": "H", "i32": "i", "i64": "q", "f64": "d"}
@@ -101,7 +101,7 @@ def field_of(found: re.Match[str]) -> Field:
 
 @cache
 def api(name: str) -> Api:
-    """An API by its name in `src/wire/api_key.rs`."""
+    """An API by its name in `src/protocol/wire/api_key.rs`."""
     row = re.search(rf"^    {name} = (\d+), .*?;", (WIRE / "api_key.rs").read_text(), re.MULTILINE)
     assert row, name
     flexible = re.search(r"flexible (\d+)", row[0])

@@ -4,19 +4,20 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use vltava::internals::coordinator::machine::{Decision, Machine, StoredRecord, Ticket};
-use vltava::internals::group::consumer::heartbeat::ConsumerHeartbeat;
-use vltava::internals::group::machine::{self, GroupMachine};
-use vltava::internals::group::request::{GroupRequest, RequestContext};
-use vltava::internals::metadata::Image;
-use vltava::internals::metadata::configs::ConfigsImage;
-use vltava::internals::telemetry::{Client, Push, Telemetry};
-use vltava::internals::transaction::machine::{self as transactions, TransactionMachine};
-use vltava::internals::types::Uuid;
-use vltava::internals::wire::compression::{Codec, compress};
-use vltava::internals::wire::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
-use vltava::internals::wire::messages::heartbeat::HeartbeatRequest;
-use vltava::internals::{group, transaction};
+use vltava_cluster::metadata::Image;
+use vltava_cluster::metadata::configs::ConfigsImage;
+use vltava_delivery::transaction;
+use vltava_delivery::transaction::machine::{self as transactions, TransactionMachine};
+use vltava_groups::group;
+use vltava_groups::group::consumer::heartbeat::ConsumerHeartbeat;
+use vltava_groups::group::machine::{self, GroupMachine};
+use vltava_groups::group::request::{GroupRequest, RequestContext};
+use vltava_protocol::types::Uuid;
+use vltava_protocol::wire::compression::{Codec, compress};
+use vltava_protocol::wire::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
+use vltava_protocol::wire::messages::heartbeat::HeartbeatRequest;
+use vltava_replicas::coordinator::machine::{Decision, Machine, StoredRecord, Ticket};
+use vltava_requests::telemetry::{Client, Push, Telemetry};
 
 use crate::messages::unhex;
 use crate::table::ALL;

@@ -4,23 +4,23 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-use vltava::internals::config::Config;
-use vltava::internals::log::Owner;
-use vltava::internals::log::append::PendingAppend;
-use vltava::internals::log::cache::Limits;
-use vltava::internals::log::files::Files;
-use vltava::internals::log::files::memory::MemoryFiles;
-use vltava::internals::log::manager::LogManager;
-use vltava::internals::log::producers::Origin;
-use vltava::internals::log::settings::LogSettings;
-use vltava::internals::log::view::PartitionView;
-use vltava::internals::metadata::bootstrap;
-use vltava::internals::metadata::snapshot::{self, SnapshotId};
-use vltava::internals::node::format;
-use vltava::internals::raft::store::{Store, StoreSettings};
-use vltava::internals::types::{TopicPartition, Uuid};
-use vltava::internals::wire::compression::Codec;
-use vltava::internals::wire::records::BatchBuilder;
+use vltava_cluster::metadata::bootstrap;
+use vltava_cluster::metadata::snapshot::{self, SnapshotId};
+use vltava_protocol::types::{TopicPartition, Uuid};
+use vltava_protocol::wire::compression::Codec;
+use vltava_protocol::wire::records::BatchBuilder;
+use vltava_quorum::raft::store::{Store, StoreSettings};
+use vltava_runtime::config::Config;
+use vltava_server::node::format;
+use vltava_storage::log::Owner;
+use vltava_storage::log::append::PendingAppend;
+use vltava_storage::log::cache::Limits;
+use vltava_storage::log::files::Files;
+use vltava_storage::log::files::memory::MemoryFiles;
+use vltava_storage::log::manager::LogManager;
+use vltava_storage::log::producers::Origin;
+use vltava_storage::log::settings::LogSettings;
+use vltava_storage::log::view::PartitionView;
 
 const NOW: i64 = 1_700_000_000_000;
 const DATA: &str = "/data";
@@ -93,7 +93,7 @@ fn name() -> TopicPartition {
     TopicPartition::new("topic", 0)
 }
 
-fn manager(files: &MemoryFiles) -> Result<LogManager, vltava::internals::error::Error> {
+fn manager(files: &MemoryFiles) -> Result<LogManager, vltava_protocol::error::Error> {
     let manager =
         LogManager::open(Arc::new(files.clone()), &[PathBuf::from(DATA)], Limits::default())?;
     manager.begin();
@@ -102,8 +102,8 @@ fn manager(files: &MemoryFiles) -> Result<LogManager, vltava::internals::error::
 
 fn store(
     files: &MemoryFiles,
-) -> Result<(Store, vltava::internals::raft::store::Opened), vltava::internals::error::Error> {
-    let cache = vltava::internals::log::cache::Cache::new(Limits::default());
+) -> Result<(Store, vltava_quorum::raft::store::Opened), vltava_protocol::error::Error> {
+    let cache = vltava_storage::log::cache::Cache::new(Limits::default());
     let settings = StoreSettings {
         segment_bytes: 1 << 20,
         segment_ms: i64::MAX,

@@ -2,12 +2,12 @@
 
 use std::sync::LazyLock;
 
-use vltava::internals::kerberos::{Acceptor, Step};
+use vltava_network::kerberos::{Acceptor, Step};
 
 use crate::messages::unhex;
 
 /// Recorded logins of real clients.
-const LOGINS: &str = include_str!("../../src/kerberos/tests/exchanges");
+const LOGINS: &str = include_str!("../../src/network/kerberos/tests/exchanges");
 
 fn lines(word: &str) -> impl Iterator<Item = &'static str> {
     LOGINS.lines().filter_map(move |line| line.strip_prefix(word)?.strip_prefix(' '))

@@ -26,7 +26,7 @@ use std::time::{Duration, Instant};
 
 use mutate::Dice;
 use targets::{TARGETS, Target};
-use vltava::internals::random::Random;
+use vltava_protocol::random::Random;
 
 /// One input may not take longer, without optimisation: of the fuzzer's own time, whoever else the machine works for.
 const INPUT_TIME_MAX: Duration = Duration::from_secs(10);

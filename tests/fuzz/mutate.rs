@@ -1,6 +1,6 @@
 //! Damage: flips, cuts, splices, and the numbers that break readers. From a seed; never from anything else.
 
-use vltava::internals::random::Random;
+use vltava_protocol::random::Random;
 
 /// Chance that takes "none of none" for an answer.
 pub(crate) struct Dice(pub(crate) Random);

@@ -10,37 +10,37 @@ use std::sync::{Mutex, OnceLock, mpsc};
 use std::time::Duration;
 
 use bytes::Bytes;
-use vltava::internals::config::Config;
-use vltava::internals::node;
-use vltava::internals::node::format::format_if_new;
-use vltava::internals::wire::api_key::ApiKey;
-use vltava::internals::wire::codec::Writer;
-use vltava::internals::wire::compression::Codec;
-use vltava::internals::wire::exchange;
-use vltava::internals::wire::header::RequestHeader;
-use vltava::internals::wire::message::{Message, Request};
-use vltava::internals::wire::messages::add_partitions_to_txn::{
+use vltava_protocol::wire::api_key::ApiKey;
+use vltava_protocol::wire::codec::Writer;
+use vltava_protocol::wire::compression::Codec;
+use vltava_protocol::wire::exchange;
+use vltava_protocol::wire::header::RequestHeader;
+use vltava_protocol::wire::message::{Message, Request};
+use vltava_protocol::wire::messages::add_partitions_to_txn::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnTopic,
 };
-use vltava::internals::wire::messages::api_versions::ApiVersionsRequest;
-use vltava::internals::wire::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
-use vltava::internals::wire::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
-use vltava::internals::wire::messages::delete_records::{
+use vltava_protocol::wire::messages::api_versions::ApiVersionsRequest;
+use vltava_protocol::wire::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
+use vltava_protocol::wire::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
+use vltava_protocol::wire::messages::delete_records::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
-use vltava::internals::wire::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
-use vltava::internals::wire::messages::init_producer_id::InitProducerIdRequest;
-use vltava::internals::wire::messages::join_group::{JoinGroupRequest, JoinGroupRequestProtocol};
-use vltava::internals::wire::messages::list_offsets::{
+use vltava_protocol::wire::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
+use vltava_protocol::wire::messages::init_producer_id::InitProducerIdRequest;
+use vltava_protocol::wire::messages::join_group::{JoinGroupRequest, JoinGroupRequestProtocol};
+use vltava_protocol::wire::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
-use vltava::internals::wire::messages::metadata::{MetadataRequest, MetadataRequestTopic};
-use vltava::internals::wire::messages::offset_commit::{
+use vltava_protocol::wire::messages::metadata::{MetadataRequest, MetadataRequestTopic};
+use vltava_protocol::wire::messages::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use vltava::internals::wire::messages::produce::{
+use vltava_protocol::wire::messages::produce::{
     PartitionProduceData, ProduceRequest, TopicProduceData,
 };
+use vltava_runtime::config::Config;
+use vltava_server::node;
+use vltava_server::node::format::format_if_new;
 
 use crate::messages::unhex;
 use crate::targets::{some_batch, vectors};

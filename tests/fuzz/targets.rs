@@ -1,12 +1,12 @@
 //! The fuzzed functions, their valid inputs, and the properties of everything that they accept.
 
 use bytes::Bytes;
-use vltava::internals::metadata::snapshot::{self, SnapshotId};
-use vltava::internals::raft::quorum_state::ElectionState;
-use vltava::internals::wire::compression::{Codec, compress, decompress};
-use vltava::internals::wire::records::{
+use vltava_cluster::metadata::snapshot::{self, SnapshotId};
+use vltava_protocol::wire::compression::{Codec, compress, decompress};
+use vltava_protocol::wire::records::{
     BatchBuilder, Depth, Options, Target as To, check, checksum, split,
 };
+use vltava_quorum::raft::quorum_state::ElectionState;
 
 use crate::messages::unhex;
 use crate::table::{self, ALL};

@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use serde_json::{Map, Value};
-use vltava::internals::wire::api_key::ApiKey;
-use vltava::internals::wire::codec::{DecodeError, EncodeError, Reader, Writer};
-use vltava::internals::wire::header::{RequestHeader, ResponseHeader};
-use vltava::internals::wire::message::Message;
+use vltava_protocol::wire::api_key::ApiKey;
+use vltava_protocol::wire::codec::{DecodeError, EncodeError, Reader, Writer};
+use vltava_protocol::wire::header::{RequestHeader, ResponseHeader};
+use vltava_protocol::wire::message::Message;
 
 use crate::table::{Codec, codec, reframe};
 

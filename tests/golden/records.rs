@@ -10,17 +10,17 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use serde_json::{Map, Value, json};
-use vltava::internals::error::ErrorCode;
-use vltava::internals::log::append::PendingAppend;
-use vltava::internals::log::files::memory::MemoryFiles;
-use vltava::internals::log::settings::LogSettings;
-use vltava::internals::log::{Log, OpenOptions, producers};
-use vltava::internals::types::TopicPartition;
-use vltava::internals::wire::compression::{Codec, Compression};
-use vltava::internals::wire::records::{
+use vltava_protocol::error::ErrorCode;
+use vltava_protocol::types::TopicPartition;
+use vltava_protocol::wire::compression::{Codec, Compression};
+use vltava_protocol::wire::records::{
     Batch, ControlType, Depth, EndTxnMarker, Options, Origin, Record, Rejected, Target,
     TimestampType, check, check_request, split,
 };
+use vltava_storage::log::append::PendingAppend;
+use vltava_storage::log::files::memory::MemoryFiles;
+use vltava_storage::log::settings::LogSettings;
+use vltava_storage::log::{Log, OpenOptions, producers};
 
 use crate::messages::unhex;
 
@@ -284,7 +284,7 @@ fn agree_on_errors(stage: &str, ours: &Rejected, kafkas: &Value) -> Result<(), S
     if !of_payload && !of_header {
         same(stage, &json!(ours.message), &kafkas["message"])?;
     }
-    let record = |error: &vltava::internals::wire::records::RecordError| json!({"batchIndex": error.batch_index, "message": error.message});
+    let record = |error: &vltava_protocol::wire::records::RecordError| json!({"batchIndex": error.batch_index, "message": error.message});
     let ours: Vec<_> = ours.record_errors.iter().map(record).collect();
     same(stage, &json!(ours), kafkas.get("recordErrors").unwrap_or(&json!([])))
 }

@@ -1,15 +1,15 @@
 //! Every message by name, and the frames of those that are stored.
 
 use bytes::Bytes;
-use vltava::internals::wire::codec::{DecodeError, EncodeError, Reader, Writer};
-use vltava::internals::wire::header::{RequestHeader, ResponseHeader};
-use vltava::internals::wire::message::Message;
-use vltava::internals::wire::stored::group::{GroupKey, GroupValue};
-use vltava::internals::wire::stored::metadata::MetadataRecord;
-use vltava::internals::wire::stored::remote_log::RemoteLogRecord;
-use vltava::internals::wire::stored::share::{ShareKey, ShareValue};
-use vltava::internals::wire::stored::transaction::{TransactionKey, TransactionValue};
-use vltava::internals::wire::{messages, stored};
+use vltava_protocol::wire::codec::{DecodeError, EncodeError, Reader, Writer};
+use vltava_protocol::wire::header::{RequestHeader, ResponseHeader};
+use vltava_protocol::wire::message::Message;
+use vltava_protocol::wire::stored::group::{GroupKey, GroupValue};
+use vltava_protocol::wire::stored::metadata::MetadataRecord;
+use vltava_protocol::wire::stored::remote_log::RemoteLogRecord;
+use vltava_protocol::wire::stored::share::{ShareKey, ShareValue};
+use vltava_protocol::wire::stored::transaction::{TransactionKey, TransactionValue};
+use vltava_protocol::wire::{messages, stored};
 
 use crate::messages::{Outcome, read};
 

@@ -3,7 +3,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-const PAGES: [&str; 12] = [
+use crate::tidy::{crates, modules};
+
+const PAGES: [&str; 14] = [
     "README.md",
     "CONTRIBUTING.md",
     "ARCHITECTURE.md",
@@ -13,8 +15,10 @@ const PAGES: [&str; 12] = [
     "docs/development.md",
     "docs/differences.md",
     "docs/install.md",
+    "docs/metrics.md",
     "docs/operations.md",
     "docs/performance.md",
+    "docs/queues.md",
     "docs/security.md",
 ];
 
@@ -31,21 +35,30 @@ fn quoted(page: &str) -> impl Iterator<Item = (usize, &str)> {
     })
 }
 
-/// Whether the text is a path in this repository or below `src`: `scripts/check`, `partition/actor.rs`.
+/// The folders in which the names of the documentation may begin: the repository, `src`, and each crate.
+fn roots() -> impl Iterator<Item = PathBuf> {
+    let crates = crates().into_iter().map(|name| Path::new("src").join(name));
+    [PathBuf::from("."), PathBuf::from("src")].into_iter().chain(crates)
+}
+
+/// Whether the text is a path in this repository or in a crate: `scripts/check`, `partition/actor.rs`.
 fn is_path(text: &str) -> bool {
     let Some((top, _)) = text.split_once('/') else { return false };
     let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c));
-    let is_here = Path::new(top).is_dir() || Path::new("src").join(top).is_dir();
+    let is_here = roots().any(|root| root.join(top).is_dir());
     is_plain && !top.is_empty() && top != "." && (text.ends_with(".rs") || is_here)
 }
 
 fn exists(path: &str) -> bool {
-    Path::new(path).exists() || Path::new("src").join(path).exists()
+    roots().any(|root| root.join(path).exists())
 }
 
 /// Finds `a::b::c`: `a/b.rs` or `a/b/mod.rs` must mention `c`, or `a/b/c.rs` must exist.
 fn is_item(text: &str) -> bool {
-    let mut place = PathBuf::from("src");
+    roots().any(|root| is_item_below(root, text))
+}
+
+fn is_item_below(mut place: PathBuf, text: &str) -> bool {
     let mut parts = text.split("::").peekable();
     while let Some(part) = parts.peek() {
         let next = place.join(part);
@@ -109,12 +122,9 @@ fn links_between_pages_lead_somewhere() {
 #[test]
 fn every_module_is_in_the_map() {
     let architecture = read("ARCHITECTURE.md");
-    let lib = read("src/lib.rs");
-    let modules = lib
-        .lines()
-        .filter_map(|line| line.trim_start_matches("pub ").strip_prefix("mod ")?.strip_suffix(';'));
     let bullets: Vec<&str> = architecture.lines().filter(|line| line.starts_with("* `")).collect();
-    let missing: Vec<&str> = modules
+    let missing: Vec<String> = modules()
+        .into_iter()
         .filter(|module| {
             !bullets.iter().any(|line| {
                 line.split(": ").next().is_some_and(|names| names.contains(&format!("`{module}`")))

@@ -34,16 +34,30 @@ fn sources_in(roots: &[&str]) -> Vec<(PathBuf, String)> {
     found
 }
 
-/// The modules of `lib.rs`, lowest first.
-fn layers() -> Vec<String> {
-    let lib = fs::read_to_string("src/lib.rs").expect("the library has a root");
-    let names = lib.lines().filter_map(|line| line.strip_prefix("mod ")?.strip_suffix(';'));
+/// The crates of the workspace, lowest first.
+pub(crate) fn crates() -> Vec<String> {
+    let manifest = fs::read_to_string("Cargo.toml").expect("the workspace has a manifest");
+    let names =
+        manifest.lines().filter_map(|line| line.strip_prefix("    \"src/")?.strip_suffix("\","));
     names.map(str::to_owned).collect()
 }
 
+/// The modules of all crates, lowest first.
+pub(crate) fn modules() -> Vec<String> {
+    let mut found = Vec::new();
+    for name in crates() {
+        let lib = fs::read_to_string(format!("src/{name}/lib.rs")).expect("a crate has a root");
+        let names = lib.lines().filter_map(|line| line.strip_prefix("pub mod ")?.strip_suffix(';'));
+        found.extend(names.map(str::to_owned));
+    }
+    found
+}
+
+/// The module of a file: `log` for `src/storage/log/open.rs`, `cli` for `src/cli/dev.rs`.
 fn layer_of(path: &Path) -> Option<String> {
-    let first = path.components().nth(1)?.as_os_str().to_str()?;
-    Some(first.trim_end_matches(".rs").to_owned())
+    let depth = if path.starts_with("src/cli") { 1 } else { 2 };
+    let name = path.components().nth(depth)?.as_os_str().to_str()?;
+    Some(name.trim_end_matches(".rs").to_owned())
 }
 
 fn report(kind: &str, complaints: &[String]) {
@@ -52,7 +66,7 @@ fn report(kind: &str, complaints: &[String]) {
 
 #[test]
 fn modules_use_only_modules_below() {
-    let layers = layers();
+    let layers = modules();
     let rank = |name: &str| layers.iter().position(|layer| layer == name);
     let mut complaints = Vec::new();
     for (path, text) in sources() {
@@ -141,9 +155,9 @@ fn files_are_headed_and_short() {
             complaints.push(format!("{}: does not say what it is for", path.display()));
         }
         let lines = text.lines().count();
-        let is_table = path.starts_with("src/wire/messages")
-            || path.starts_with("src/wire/stored")
-            || path.starts_with("src/config/keys");
+        let is_table = path.starts_with("src/protocol/wire/messages")
+            || path.starts_with("src/protocol/wire/stored")
+            || path.starts_with("src/runtime/config/keys");
         if lines > FILE_LINES_MAX && !is_table {
             complaints.push(format!("{}: {lines} lines", path.display()));
         }
@@ -238,16 +252,4 @@ fn comments_name_what_they_describe() {
          instead (\"The caller\", \"The response\"), and lower VAGUE_COMMENTS_MAX when fewer are left:\n{}",
         found.join("\n")
     );
-}
-
-#[test]
-fn the_map_names_every_folder() {
-    let map = fs::read_to_string("ARCHITECTURE.md").expect("there is a map");
-    let missing: Vec<_> = layers()
-        .into_iter()
-        .filter(|layer| {
-            !map.contains(&format!("`{layer}`")) && !map.contains(&format!("`{layer}/`"))
-        })
-        .collect();
-    report("not in ARCHITECTURE.md", &missing);
 }

@@ -12,7 +12,6 @@ use socket2::{Domain, Protocol, Socket, Type};
 use crate::clock::Clock;
 use crate::log::files::Files;
 use crate::log::files::disk::Disk;
-use crate::node;
 use crate::types::Millis;
 
 /// The kinds of file systems that matter to a log.
@@ -70,7 +69,7 @@ impl Machine for System {
     }
 
     fn own_name(&self) -> String {
-        node::host_name().to_owned()
+        crate::host_name::host_name().to_owned()
     }
 
     fn try_port(&self, address: SocketAddr) -> io::Result<()> {

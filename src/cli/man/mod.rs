@@ -119,7 +119,7 @@ mod tests {
             let page = pages.iter().find(|page| page.file() == name);
             page.unwrap_or_else(|| panic!("there is no {name}")).text()
         };
-        for (name, _) in HELP {
+        for (name, _) in HELP.iter() {
             assert!(text(&format!("vltava-{name}.1")).contains(".SH NAME\nvltava\\-"), "{name}");
         }
         assert!(text("vltava.1").contains("\nusage: vltava COMMAND"));

@@ -6,6 +6,7 @@ use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
 use super::argparse::{Parsed, Program, Stop};
+use super::releases::{release, requirements, version_mapping};
 use super::server::variables;
 use crate::clock::Clock;
 use crate::config::{Config, Sources};
@@ -13,9 +14,7 @@ use crate::error::Error;
 use crate::java;
 use crate::log::files::disk::Disk;
 use crate::log::meta_properties::MetaProperties;
-use crate::metadata::features::{
-    FEATURES, Feature, FeatureLevel, METADATA_VERSION, MetadataVersion,
-};
+use crate::metadata::features::{Feature, METADATA_VERSION, MetadataVersion};
 use crate::node::format::{Failure, Request, misread, parse_voters, standalone};
 use crate::types::Uuid;
 
@@ -66,7 +65,7 @@ fn execute(parsed: &Parsed, out: &mut dyn Write) -> Result<i32, Failure> {
         "info" => info(&load(parsed)?, out).map_err(failed_write),
         "format" => format(parsed, &load(parsed)?, out).map(|()| 0),
         "version-mapping" => {
-            let mapping = version_mapping(parsed.value("release-version"))?;
+            let mapping = version_mapping(parsed.value("release-version")).map_err(terse)?;
             writeln!(out, "{mapping}").map(|()| 0).map_err(failed_write)
         }
         "feature-dependencies" => feature_dependencies(parsed, out).map(|()| 0),
@@ -96,7 +95,7 @@ fn format(parsed: &Parsed, config: &Config, out: &mut dyn Write) -> Result<(), F
     request.ignore_formatted = parsed.has("ignore-formatted");
     request.scram = parsed.values("add-scram").to_vec();
     if let Some(text) = parsed.value("release-version") {
-        request.release_version = Some(release(text, MetadataVersion::LATEST)?);
+        request.release_version = Some(release(text, MetadataVersion::LATEST).map_err(terse)?);
     }
     for text in parsed.values("feature") {
         let (name, level) = name_and_level(text)?;
@@ -138,15 +137,6 @@ fn name_and_level(text: &str) -> Result<(String, i16), Failure> {
         ))
     })?;
     Ok((name.trim().to_owned(), parsed))
-}
-
-/// The metadata version of a release up to `last`.
-pub(super) fn release(text: &str, last: MetadataVersion) -> Result<MetadataVersion, Failure> {
-    MetadataVersion::from_name(text).filter(|version| *version <= last).ok_or_else(|| {
-        let all: Vec<_> = MetadataVersion::all(last).map(MetadataVersion::name).collect();
-        let all = all.join(", ");
-        terse(format!("Unknown metadata.version '{text}'. Supported metadata.version are: {all}"))
-    })
 }
 
 fn terse(message: impl Into<String>) -> Failure {
@@ -233,20 +223,6 @@ fn shown(properties: &MetaProperties) -> String {
     format!("{{{}}}", parts.join(", "))
 }
 
-/// The feature levels of a new cluster at a release: the given one, or the latest.
-pub(super) fn version_mapping(asked: Option<&str>) -> Result<String, Failure> {
-    let version = match asked {
-        Some(text) => release(text, MetadataVersion::LATEST_TESTING)?,
-        None => MetadataVersion::LATEST,
-    };
-    let name = asked.unwrap_or(version.name());
-    let mut lines = vec![format!("{METADATA_VERSION}={} ({name})", version.level())];
-    lines.extend(
-        FEATURES.iter().map(|feature| format!("{}={}", feature.name, feature.default(version))),
-    );
-    Ok(lines.join("\n"))
-}
-
 /// Prints the features that the given feature levels require.
 fn feature_dependencies(parsed: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     for text in parsed.values("feature") {
@@ -282,20 +258,6 @@ fn dependencies(text: &str) -> Result<String, Failure> {
         return Err(terse(format!("Feature level {parsed} is not supported for feature {name}")));
     };
     Ok(requirements(name, parsed, known))
-}
-
-/// The features that a feature level requires, as the tools print them.
-pub(super) fn requirements(name: &str, level: i16, known: &FeatureLevel) -> String {
-    if known.dependencies.is_empty() {
-        return format!("{name}={level} has no dependencies.");
-    }
-    let mut lines = vec![format!("{name}={level} requires:")];
-    for &(needs, least) in known.dependencies {
-        let version = MetadataVersion::from_level(least).filter(|_| needs == METADATA_VERSION);
-        let version = version.map(|version| format!(" ({version})")).unwrap_or_default();
-        lines.push(format!("    {needs}={least}{version}"));
-    }
-    lines.join("\n")
 }
 
 #[cfg(test)]

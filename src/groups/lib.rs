@@ -1,0 +1,13 @@
+//! The group coordinator's machine. Pure.
+
+use vltava_cluster::metadata;
+#[cfg(test)]
+use vltava_protocol::random;
+use vltava_protocol::{error, re2, types, wire};
+use vltava_replicas::{coordinator, partition};
+use vltava_runtime::{config, metrics};
+#[cfg(test)]
+use vltava_testing as testing;
+
+// Consumer groups and their offsets.
+pub mod group;

@@ -1,0 +1,38 @@
+//! Outbound connections: to other nodes, and from the tools to a cluster.
+//!
+//! Connects to nodes, sends requests, and finds leaders and coordinators. Decides nothing about Kafka's state, and
+//! prints nothing. The producer and the consumer of the tools have rules of their own and are in `cli`.
+//!
+//! [`Connection`] is one socket: it numbers requests and matches responses to them. [`Pool`] is for nodes: one
+//! connection to each address, opened again when lost, without retries. [`Cluster`] is for tools: it finds nodes,
+//! leaders and coordinators by metadata, and retries errors that may pass. [`offsets`] has the requests that several
+//! tools share.
+//!
+//! # What must stay true
+//!
+//! - A response goes to the request with its correlation id, or is dropped.
+//! - Every waiting caller gets an error at once when the connection is lost.
+//! - The memory for a response grows with the bytes received, not with the announced length.
+
+pub mod cluster;
+pub mod connection;
+mod failure;
+pub mod meter;
+pub mod offsets;
+pub mod partitioner;
+pub mod pool;
+mod security;
+// Some are for tests alone.
+#[cfg_attr(not(test), allow(dead_code))]
+pub mod requests;
+pub mod traffic;
+
+pub mod testing;
+#[cfg(test)]
+mod tests;
+
+pub use cluster::Cluster;
+pub use connection::{Connection, Settings};
+pub use failure::ClientError;
+pub use pool::Pool;
+pub use security::{Protection, Route, Security};

@@ -1,0 +1,22 @@
+//! Connections to other processes: TLS, logins, HTTP, and the client of Kafka's protocol.
+
+use vltava_protocol::{clock, der, encoding, error, java, random, types, wire};
+use vltava_runtime::{config, logging};
+
+// Certificates, keys and settings of TLS.
+pub mod tls;
+
+// Requests to other servers over HTTP.
+pub mod http_client;
+
+// Kerberos 5, for the mechanism GSSAPI: both sides, without a library of the system.
+pub mod kerberos;
+
+// The mechanisms by which clients log in.
+pub mod sasl;
+
+// The network of a node: TCP, or one in memory.
+pub mod transport;
+
+// Outbound connections, to other nodes and from the tools to a cluster.
+pub mod client;

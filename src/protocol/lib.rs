@@ -1,0 +1,31 @@
+//! Kafka's protocol and records as values and bytes, and the few types that all crates share. No input or output.
+
+// Random numbers, from the system and from seeds.
+pub mod random;
+
+// Identifiers and the few values that all modules share.
+pub mod types;
+
+// The identity of a peer, such as `User:alice`.
+pub mod principal;
+
+// The protocol's error codes, and our own errors.
+pub mod error;
+
+// The wall clock and the monotonic clock. No other module reads the time.
+pub mod clock;
+
+// The regular expressions that clients send, in RE2's syntax.
+pub mod re2;
+
+// Numbers, durations, lists and regular expressions as Java reads them.
+pub mod java;
+
+// Text files that people have saved.
+pub mod encoding;
+
+// The encoding of certificates, of keys, and of Kerberos.
+pub mod der;
+
+// Encoding and decoding: messages, record batches, compression. No state, no input or output.
+pub mod wire;

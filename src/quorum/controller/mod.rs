@@ -1,0 +1,97 @@
+//! The controller: decides about topics, partitions and brokers, and writes the decisions to the quorum's log. The
+//! controller on the quorum's leader is active, the others are standbys.
+//!
+//! `machine` is pure: it makes the decisions and applies the records. Its parts are files named after their subject
+//! (`create_topics`, `brokers`, `elections` …). `actor` runs it over the quorum.
+//!
+//! # In which order to read
+//!
+//! 1. `requests`: all requests to the controller, and the form of a decision: records and a response.
+//! 2. `machine`: dispatches requests, and applies records. `lookups` finds things in the state, and `index` holds
+//!    derived data for that.
+//! 3. `elections`: builds every change of a partition, so that its rules hold everywhere. `leaders`, `alter_partition`,
+//!    `reassign` and `directories` request such changes. `eligible` keeps a partition without a leader electable when
+//!    settings change.
+//! 4. `registration`, `brokers` and `heartbeats`: the life of a broker.
+//! 5. `create_topics` (with `placement`, `names`, `topic_configs`, `internal_topics`), `topics`, `configs`, `features`,
+//!    `acls`, `quotas`, `scram`, `delegation_tokens`, `producer_ids`: one kind of request each.
+//! 6. `actor`, with `activation`, `timers` and `batches`: runs the machine over a `proposer`, the quorum.
+//! 7. `client`: finds the active controller for each request, in this process or in another. `handle` reaches the one
+//!    in this process.
+//!
+//! # The life of a change
+//!
+//! ```text
+//! request ──▶ decide (on the latest applied state) ──▶ records ──▶ apply, at once ──▶ propose to the quorum
+//!                          ╰──▶ the response, held back until the records, and all before them, are committed
+//! ```
+//!
+//! Kafka's `QuorumController` does the same, and keeps old versions of its state to go back when a proposal fails. Here
+//! the machine is dropped instead: a new one starts from the committed state, and all waiting callers get
+//! `NOT_CONTROLLER`.
+//!
+//! # The life of a broker, as the controller sees it
+//!
+//! ```text
+//!              registers                   has read the metadata up to there, and wants in
+//!  (unknown) ───────────▶ fenced ──────────────────────────────────────────────────────▶ unfenced
+//!                           ▲  ▲          silent for broker.session.timeout.ms             │   │ wants to stop
+//!                           │  ╰───────────────────────────────────────────────────────────╯   ▼
+//!                           │  leads nothing, and all others have read that        controlled shutdown
+//!                           ╰────────────────────────────────────────────────────────────────  │
+//!                              (told to stop: the session ends at once)          ◀──────────────╯
+//! ```
+//!
+//! # What must stay true
+//!
+//! * Only `apply` changes the state that records hold, in the same way for new records, replayed ones, and those of
+//!   another controller.
+//! * A partition's leader is in sync, or there is none. In-sync replicas are replicas. No replica is both in sync and
+//!   merely eligible.
+//! * A broker's epoch is the offset of its registration: unique, and rising from life to life.
+//! * A producer id belongs to one block, and a block to one broker.
+//! * The same requests, times and seed give the same records.
+//!
+//! # What is missing
+//!
+//! Unsafe downgrades of metadata (Kafka refuses them too).
+
+pub mod actor;
+pub mod client;
+pub mod handle;
+pub mod internal_topics;
+pub mod machine;
+pub mod names;
+pub mod placement;
+pub mod proposer;
+pub mod requests;
+
+mod acls;
+mod activation;
+mod alter_partition;
+mod batches;
+mod brokers;
+mod changes;
+mod configs;
+mod create_topics;
+pub mod delegation_tokens;
+mod directories;
+mod elections;
+mod eligible;
+mod features;
+mod heartbeats;
+mod index;
+mod leaders;
+mod lookups;
+mod producer_ids;
+mod quotas;
+mod reassign;
+mod registration;
+mod scram;
+mod timers;
+mod topic_configs;
+mod topics;
+
+pub mod testing;
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,20 @@
+//! The replicas of a broker, and the runtime of the coordinators that live in them.
+
+use vltava_cluster::metadata;
+use vltava_network::{client, transport};
+#[cfg(test)]
+use vltava_protocol::random;
+use vltava_protocol::{clock, error, java, types, wire};
+use vltava_runtime::{blocking, config, faults, metrics, supervision};
+use vltava_storage::log;
+#[cfg(test)]
+use vltava_testing as testing;
+
+// The replicas of this node: one actor writes each, and a manager creates and removes them.
+pub mod partition;
+
+// The replicas that follow other brokers: copies their leaders' records.
+pub mod replication;
+
+// The runtime of all coordinators.
+pub mod coordinator;

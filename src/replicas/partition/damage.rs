@@ -1,0 +1,400 @@
+//! Repairs a replica with damaged records from other replicas, which have them whole.
+//!
+//! No reader gets a batch that does not match its checksum. The first reader that meets one makes the replica resign:
+//! the controller takes it out of the in-sync set, and lets another one lead. As a follower, it looks for more damage
+//! for a while, and writes the damaged segments anew, with the leader's batches in place of the damaged ones
+//! ([`Cure::Repair`]). It keeps the old files until then, so one other replica is enough: the leader.
+//!
+//! Where that is impossible, because the topic is compacted or the leader's records do not fit, it deletes the damaged
+//! segment and all later ones, and copies them anew ([`Cure::Recopy`]). That deletes whole records too, so
+//! [`OTHERS_MIN`] others must be in sync meanwhile: one of them may be damaged at another place, where this log has the
+//! last whole batch.
+//!
+//! Either way `min.insync.replicas` others must be in sync, or writers would wait until the end. With fewer, a repair
+//! ends, a leader only lets another one lead, and the log stays as it is. The log of a replica that is in sync or an
+//! eligible leader (KIP-966) is never cut: it may be elected, and consumers would lose committed records.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use actix::{Context, Handler, Message};
+use tokio::time::Instant;
+
+use super::actor::PartitionActor;
+use super::mover_actor::Placed;
+use super::replica::Replica;
+use crate::error::{Error, ErrorCode};
+use crate::log::lookup::SearchError;
+use crate::metadata::topics::{DIRECTORY_LOST, DIRECTORY_MIGRATING, PartitionRegistration};
+use crate::types::{LeaderEpoch, Millis, NodeId, Offset};
+
+/// How long a replica that resigns sends readers to the leader or the next one. After that they get the damage as an
+/// error: the controller knows no directories (before metadata version 3.7), or has refused.
+const RESIGNING_MAX: Duration = Duration::from_secs(10);
+
+/// How long ago another replica in sync may have fetched for the last time when a leader resigns.
+const SILENCE_MAX_MS: Millis = 2_000;
+
+/// How long a leader leads on with damaged records after the only other replica in sync could not repair them. Two with
+/// the same damage would lead in turns, each of them alone in the in-sync set.
+const UNREPAIRED: Duration = Duration::from_secs(300);
+
+/// How many other replicas must be in sync, at least, while one deletes records and copies them anew.
+const OTHERS_MIN: usize = 2;
+
+/// The way in which a follower with damaged records becomes whole again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cure {
+    /// It writes its damaged segments anew. This is the first offset of one of them.
+    Repair(Offset),
+    /// It deletes everything from this offset on, and copies it again.
+    Recopy(Offset),
+}
+
+/// Damage that a reader has found in the log.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Damage {
+    /// The beginning of the first damaged segment.
+    from: Offset,
+    /// The leader epoch in which it was found.
+    epoch: LeaderEpoch,
+    /// When this replica has resigned because of it.
+    resigned_at: Option<Instant>,
+    /// The leader epoch in which a repair has failed, and when. Another leader may help.
+    unrepaired: Option<(LeaderEpoch, Instant)>,
+}
+
+impl Damage {
+    /// Whether the controller may still be about to act.
+    fn is_resigning(&self) -> bool {
+        self.resigned_at.is_some_and(|at| at.elapsed() < RESIGNING_MAX)
+    }
+
+    /// Whether another replica has lately been asked for the records in vain.
+    fn is_unrepaired(&self) -> bool {
+        self.unrepaired.is_some_and(|(_, at)| at.elapsed() < UNREPAIRED)
+    }
+}
+
+impl Replica {
+    /// Takes over the in-sync set from newer metadata.
+    pub(super) fn update_isr(&self, me: NodeId, partition: &PartitionRegistration) {
+        // Kafka caps the setting at the number of replicas.
+        let isr_min = self.settings().replication.isr_min.min(partition.replicas.len());
+        let others = partition.isr.iter().filter(|id| **id != me).count();
+        // Before metadata version 3.7 the controller knows no directories, and cannot be told of a damaged replica.
+        let can_resign = partition.directory(me) != Some(DIRECTORY_MIGRATING);
+        let may_leave = |others_min: usize| can_resign && others >= isr_min.max(others_min);
+        self.may_be_elected.store(partition.is_complete(me), Ordering::Release);
+        self.may_repair.store(may_leave(1), Ordering::Release);
+        self.may_recopy.store(may_leave(OTHERS_MIN), Ordering::Release);
+    }
+
+    /// Whether this replica has all committed records by the metadata, so that the controller may elect it.
+    pub fn may_be_elected(&self) -> bool {
+        self.may_be_elected.load(Ordering::Acquire)
+    }
+
+    /// Whether enough others are in sync that this replica may delete damaged records and copy them anew.
+    pub(super) fn may_recopy(&self) -> bool {
+        self.may_recopy.load(Ordering::Acquire)
+    }
+
+    /// The cure for damage, if enough others are in sync for one.
+    fn cure(&self, damage: &Damage) -> Option<Cure> {
+        let is_repairable = !self.settings().log.compact
+            && damage.unrepaired.is_none_or(|(epoch, _)| epoch != self.leader_epoch())
+            && self.may_repair.load(Ordering::Acquire);
+        match is_repairable {
+            true => Some(Cure::Repair(damage.from)),
+            false => self.may_recopy().then_some(Cure::Recopy(damage.from)),
+        }
+    }
+
+    /// Whether damaged records could be mended now. Otherwise a leader that resigns because of them only lets another
+    /// one lead.
+    pub(super) fn is_curable(&self) -> bool {
+        let (epoch, resigned_at, unrepaired) = (self.leader_epoch(), None, None);
+        self.cure(&Damage { from: 0, epoch, resigned_at, unrepaired }).is_some()
+    }
+
+    /// Whether the replica has damaged segments that it may write anew now.
+    pub fn is_under_repair(&self) -> bool {
+        let damage = *self.damage.lock();
+        let cure = damage.and_then(|damage| self.cure(&damage));
+        !self.may_be_elected() && matches!(cure, Some(Cure::Repair(_)))
+    }
+
+    /// A repair has ended. If it has failed, it is not tried again with the same leader.
+    pub fn repaired(&self, is_whole: bool) {
+        let mut damage = self.damage.lock();
+        if is_whole {
+            *damage = None;
+        } else if let Some(damage) = &mut *damage {
+            damage.unrepaired = Some((self.leader_epoch(), Instant::now()));
+        }
+    }
+
+    /// Takes note of damage that a reader has met in the batch at `offset`, and gives the error for that reader.
+    pub fn report_damage(&self, offset: Offset, error: &Error) -> ErrorCode {
+        let (leads, epoch) = self.shared_view().leadership();
+        let segments = self.shared_view().segments();
+        let segment = segments.iter().rfind(|segment| segment.base_offset() <= offset);
+        if segment.is_some_and(|segment| segment.is_old()) {
+            // The other replicas have the same. One after the other would resign, and copy nothing.
+            tracing::error!(partition = %self.name, %error, "records of format 0 or 1 are not read");
+            return error.code();
+        }
+        let from = segment.map_or(0, |segment| segment.base_offset());
+        let has_others = leads && self.machine.lock().has_others_in_sync();
+        let is_under_repair = !leads && self.is_under_repair();
+        let mut damage = self.damage.lock();
+        let known = damage.filter(|known| known.epoch == epoch);
+        if known.is_none_or(|known| from < known.from) {
+            tracing::error!(partition = %self.name, %error, "the log cannot be read");
+        }
+        let mut known = Damage {
+            from: damage.map_or(from, |known| known.from.min(from)),
+            epoch,
+            resigned_at: known.and_then(|known| known.resigned_at),
+            unrepaired: damage.and_then(|known| known.unrepaired),
+        };
+        let may_resign = match leads {
+            true => has_others && (self.may_recopy() || !known.is_unrepaired()),
+            false => self.cure(&known).is_some(),
+        };
+        if known.resigned_at.is_none() && may_resign && self.actor().try_send(Resign).is_ok() {
+            known.resigned_at = Some(Instant::now());
+        }
+        *damage = Some(known);
+        // The client asks for the leader. The other error would end a consumer.
+        match known.is_resigning() || is_under_repair {
+            true => ErrorCode::NotLeaderOrFollower,
+            false => error.code(),
+        }
+    }
+
+    /// Gives the error for a client whose search by time has failed, and takes note of damage that it has met.
+    pub fn search_failed(&self, failed: &SearchError) -> ErrorCode {
+        match failed.damaged_at {
+            // On a follower, a truncation during the search looks like damage.
+            Some(offset) if self.leads() => self.report_damage(offset, &failed.error),
+            _ => {
+                tracing::error!(partition = %self.name, error = %failed.error, "the log cannot be read");
+                failed.error.code()
+            }
+        }
+    }
+
+    /// The work that a follower must do because of damage. A repair is given until [`Replica::repaired`] is called, the
+    /// other cure once.
+    ///
+    /// # Errors
+    /// `KAFKA_STORAGE_ERROR` while the replica is about to leave the in-sync set for that. It must not fetch then: the
+    /// leader would bring it back at once.
+    pub fn take_damage(&self) -> Result<Option<Cure>, ErrorCode> {
+        let mut damage = self.damage.lock();
+        let Some(known) = &mut *damage else { return Ok(None) };
+        let Some(cure) = self.cure(known) else {
+            if !self.may_be_elected() {
+                // It returns as it is, and may leave again when enough others are in sync.
+                known.resigned_at = None;
+            }
+            return Ok(None);
+        };
+        if self.may_be_elected() {
+            return if known.is_resigning() { Err(ErrorCode::KafkaStorageError) } else { Ok(None) };
+        }
+        if matches!(cure, Cure::Recopy(_)) {
+            *damage = None;
+        }
+        Ok(Some(cure))
+    }
+}
+
+/// Has the controller take this replica out of the in-sync set, and elect another leader.
+struct Resign;
+
+impl Message for Resign {
+    type Result = ();
+}
+
+impl Handler<Resign> for PartitionActor {
+    type Result = ();
+
+    fn handle(&mut self, _: Resign, _: &mut Context<Self>) {
+        let replica = &self.spec.replica;
+        let since = self.spec.clock.monotonic() - SILENCE_MAX_MS;
+        if replica.leads() && !replica.machine.lock().hears_others(since) {
+            // If the others are gone, nobody could lead any more. The next reader tries again.
+            if let Some(damage) = &mut *replica.damage.lock() {
+                damage.resigned_at = None;
+            }
+            return;
+        }
+        tracing::warn!(partition = %replica.name, "damaged records: the replica leaves the in-sync set");
+        // The fetcher must ask for the damage before it fetches again.
+        self.spec.table.count_log_failure();
+        // The manager reports the true directory as soon as the metadata shows this one. If the queue is full, the next
+        // attempt is made in the next leader epoch.
+        let _ = self.spec.placed.try_send(Placed { id: replica.id, directory: DIRECTORY_LOST });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use actix::System;
+
+    use super::super::machine::Progress;
+    use super::super::settings::ReplicaSettings;
+    use super::super::testing::{replica, running};
+    use super::*;
+    use crate::clock::Clock;
+    use crate::config::{Config, LogConfig};
+    use crate::metadata::topics::DIRECTORY_UNASSIGNED;
+
+    /// Tells the replica of node 1 who leads, and which replicas are in sync.
+    fn lead(replica: &Replica, leader: NodeId, leader_epoch: LeaderEpoch, isr: &[NodeId]) {
+        let partition = PartitionRegistration {
+            replicas: vec![1, 2, 3],
+            directories: vec![DIRECTORY_UNASSIGNED; 3],
+            isr: isr.to_vec(),
+            leader,
+            leader_epoch,
+            ..Default::default()
+        };
+        replica.update(1, 0, &partition);
+    }
+
+    #[test]
+    fn only_a_replica_that_nobody_needs_is_cut() {
+        let replica = replica();
+        let error = Error::Corrupt("a bit".into());
+        lead(&replica, 1, 3, &[1, 2, 3]);
+        assert_eq!(
+            replica.report_damage(7, &error),
+            ErrorCode::CorruptMessage,
+            "there is no actor"
+        );
+        // The leadership was moved for another reason.
+        lead(&replica, 2, 4, &[1, 2, 3]);
+        assert_eq!(replica.take_damage(), Ok(None));
+        lead(&replica, 2, 4, &[2]);
+        assert!(!replica.may_be_elected());
+        for _ in 0..2 {
+            assert_eq!(replica.take_damage(), Ok(Some(Cure::Repair(0))), "that cuts nothing");
+        }
+        replica.repaired(false);
+        assert_eq!(replica.take_damage(), Ok(None), "the other one may be damaged elsewhere");
+        lead(&replica, 2, 4, &[2, 3]);
+        let recopied = Ok(Some(Cure::Recopy(0)));
+        assert_eq!((replica.take_damage(), replica.take_damage()), (recopied, Ok(None)));
+
+        let config = Config::combined([("min.insync.replicas", "3")]);
+        let topic = Arc::new(LogConfig::lenient(&config, &Default::default()));
+        replica.set_settings(ReplicaSettings::new(topic, &config));
+        lead(&replica, 1, 5, &[1, 2, 3]);
+        replica.report_damage(7, &error);
+        lead(&replica, 2, 6, &[2, 3]);
+        assert_eq!(replica.take_damage(), Ok(None), "writers wait for it");
+    }
+
+    #[test]
+    fn a_compacted_log_is_copied_anew_because_its_leader_may_have_fewer_records() {
+        let replica = replica();
+        let config = Config::combined([("log.cleanup.policy", "compact")]);
+        let topic = Arc::new(LogConfig::lenient(&config, &Default::default()));
+        replica.set_settings(ReplicaSettings::new(topic, &config));
+        lead(&replica, 1, 3, &[1, 2, 3]);
+        replica.report_damage(7, &Error::Corrupt("a bit".into()));
+        lead(&replica, 2, 4, &[2]);
+        assert_eq!(replica.take_damage(), Ok(None));
+        lead(&replica, 2, 4, &[2, 3]);
+        assert_eq!(replica.take_damage(), Ok(Some(Cure::Recopy(0))));
+    }
+
+    #[test]
+    fn an_eligible_leader_keeps_its_records() {
+        let replica = replica();
+        let replicas = vec![1, 2, 3];
+        let (isr, elr) = (vec![2], vec![1]);
+        let partition = PartitionRegistration { replicas, isr, elr, ..Default::default() };
+        replica.update(1, 0, &partition);
+        assert!(replica.may_be_elected());
+    }
+
+    #[test]
+    fn a_leader_does_not_resign_in_favour_of_silent_replicas() {
+        System::new().block_on(async {
+            let (replica, _top) = running().await;
+            let error = Error::Corrupt("a bit".into());
+            lead(&replica, 1, 4, &[1, 2]);
+            let has_resigned = async || {
+                assert_eq!(replica.report_damage(7, &error), ErrorCode::NotLeaderOrFollower);
+                // The actor has handled the message before this one.
+                replica.with_log(|_| ()).await.unwrap();
+                replica.damage.lock().is_some_and(|damage| damage.resigned_at.is_some())
+            };
+            assert!(!has_resigned().await);
+            let progress = Progress {
+                follower: 2,
+                broker_epoch: -1,
+                log_end: 0,
+                log_start: 0,
+                leader_epoch: 4,
+                leader_end: 0,
+                is_eligible: true,
+                session: (0, 0),
+            };
+            replica.follower_fetched(&progress, Clock::System.monotonic()).unwrap();
+            assert!(has_resigned().await);
+        });
+    }
+
+    #[test]
+    fn two_replicas_with_the_same_damage_do_not_lead_in_turns() {
+        System::new().block_on(async {
+            let (replica, _top) = running().await;
+            let error = Error::Corrupt("a bit".into());
+            lead(&replica, 1, 4, &[1, 2]);
+            assert_eq!(replica.report_damage(7, &error), ErrorCode::NotLeaderOrFollower);
+            lead(&replica, 2, 5, &[2]);
+            assert_eq!(replica.take_damage(), Ok(Some(Cure::Repair(0))));
+            replica.repaired(false);
+            lead(&replica, 1, 6, &[1, 2]);
+            assert_eq!(replica.report_damage(7, &error), ErrorCode::CorruptMessage);
+            lead(&replica, 1, 6, &[1, 2, 3]);
+            assert_eq!(replica.report_damage(7, &error), ErrorCode::NotLeaderOrFollower);
+        });
+    }
+
+    #[test]
+    fn a_follower_leaves_the_in_sync_set_before_it_is_repaired() {
+        System::new().block_on(async {
+            let (replica, _top) = running().await;
+            let error = Error::Corrupt("a bit".into());
+            lead(&replica, 2, 4, &[1]);
+            assert_eq!(replica.report_damage(7, &error), ErrorCode::CorruptMessage, "it is needed");
+            lead(&replica, 2, 4, &[1, 2]);
+            assert_eq!(replica.report_damage(7, &error), ErrorCode::NotLeaderOrFollower);
+            assert_eq!(replica.take_damage(), Err(ErrorCode::KafkaStorageError));
+            lead(&replica, 2, 4, &[2]);
+            assert_eq!(replica.take_damage(), Ok(Some(Cure::Repair(0))));
+            assert!(replica.is_under_repair());
+            // The others fail. It returns as it is, and leaves again later.
+            lead(&replica, 2, 4, &[]);
+            assert!(!replica.is_under_repair());
+            assert_eq!(replica.take_damage(), Ok(None));
+            lead(&replica, 2, 4, &[1, 2]);
+            assert_eq!(replica.take_damage(), Ok(None));
+            assert_eq!(replica.report_damage(7, &error), ErrorCode::NotLeaderOrFollower);
+            assert_eq!(replica.take_damage(), Err(ErrorCode::KafkaStorageError));
+            lead(&replica, 2, 4, &[2]);
+            assert_eq!(replica.take_damage(), Ok(Some(Cure::Repair(0))));
+            replica.repaired(true);
+            assert_eq!(replica.take_damage(), Ok(None));
+        });
+    }
+}

@@ -1,0 +1,364 @@
+//! Moves a replica's log to another log directory: makes a copy beside the log, and lets the copy replace it.
+//!
+//! The copy has a directory of its own (`-future`). It is synced before it replaces the log, and replaces it while
+//! nobody writes. If the process dies, there is the log, or the copy in its place, or both with the same records. The
+//! functions here wait for the disk, and run on the blocking pool.
+//!
+//! ```text
+//! log     ──────────────────────────────┬ writes wait ┬──▶ renamed -delete
+//! copy       ░░░ chunk by chunk ░░░░░░░░│ the last bit │──▶ renamed to the partition's name, opened under its view
+//! ```
+//!
+//! After a power loss between the two renames, both directories have the partition's name, and both are complete. The
+//! manager keeps the one that the metadata names, and renames the other (`doubles`). No record is acknowledged while
+//! there are two: if the log cannot be renamed, the copy gets its old name back, and the log continues.
+
+use std::io::ErrorKind;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+
+use super::replica::Replica;
+use crate::error::{ApiError, Error, ErrorCode};
+use crate::log::manager::LogManager;
+use crate::log::names;
+use crate::log::view::PartitionView;
+use crate::log::{Log, OpenOptions, Owner};
+use crate::types::{Millis, NONE, Offset, Uuid};
+use crate::wire::records::split;
+
+/// The size of one step in bytes, that of `replica.fetch.max.bytes`.
+const CHUNK: usize = 1 << 20;
+/// The most that is copied while writers wait, in bytes.
+const LAST: usize = 4 << 20;
+/// The copy is synced after this many bytes, so that little is left for the end.
+const SYNC_EVERY: u64 = 64 << 20;
+
+/// A replica that moves to another log directory.
+#[derive(Debug)]
+pub struct Move {
+    /// The replica that moves.
+    pub replica: Arc<Replica>,
+    /// The new log directory.
+    pub to: usize,
+    /// The name of the directory of the copy.
+    pub(super) name: String,
+    /// Whether the copy was begun by an earlier process.
+    pub(super) resumed: bool,
+    /// Checked between two steps, and once more while writers wait. Never reset.
+    cancelled: AtomicBool,
+    /// Wakes its task.
+    cancellation: Notify,
+    /// Whether the copy was opened before. A sync of it may have failed then.
+    is_reopened: AtomicBool,
+    /// The view of the copy. Each attempt has its own.
+    view: Mutex<Arc<PartitionView>>,
+    /// The old directory of the replica, once the copy has taken over.
+    source: Mutex<Option<PathBuf>>,
+}
+
+impl Move {
+    /// A new move, or one that continues the copy in the directory `left` of an earlier process.
+    pub(super) fn new(replica: Arc<Replica>, to: usize, left: Option<String>) -> Self {
+        let resumed = left.is_some();
+        let name = left.unwrap_or_else(|| names::future(&replica.name, Uuid::random()));
+        let view = Mutex::new(PartitionView::new(replica.name.clone()));
+        let (cancelled, is_reopened) = (AtomicBool::new(false), AtomicBool::new(false));
+        let (cancellation, source) = (Notify::new(), Mutex::default());
+        Self { replica, to, name, resumed, cancelled, cancellation, is_reopened, view, source }
+    }
+
+    /// The view of the copy.
+    pub fn view(&self) -> Arc<PartitionView> {
+        self.view.lock().clone()
+    }
+
+    /// The number of records that are missing in the copy.
+    pub fn lag(&self, source: &PartitionView) -> Offset {
+        (source.log_end_offset() - self.view().log_end_offset()).max(0)
+    }
+
+    /// The old directory of the replica, which is to be removed.
+    pub(super) fn take_source(&self) -> Option<PathBuf> {
+        self.source.lock().take()
+    }
+
+    pub(super) fn cancel(&self) {
+        self.cancelled.store(true, Ordering::Release);
+        self.cancellation.notify_one();
+    }
+
+    /// Waits until it is cancelled. Only its task calls this.
+    pub(super) async fn until_cancelled(&self) {
+        self.cancellation.notified().await;
+    }
+
+    pub(super) fn is_cancelled(&self) -> bool {
+        self.cancelled.load(Ordering::Acquire)
+    }
+
+    /// The path of the copy.
+    pub(super) fn path(&self, logs: &LogManager) -> Option<PathBuf> {
+        logs.dirs().get(self.to).map(|dir| dir.path().join(&self.name))
+    }
+}
+
+/// The copy of a log.
+pub(super) struct FutureLog {
+    pub(super) log: Log,
+    /// Bytes copied since the last sync.
+    unsynced: u64,
+    /// How often the replica's log had been truncated when the copy was compared with it. After another truncation the
+    /// copy has records that are gone.
+    pub(super) truncations: u64,
+}
+
+/// The result of an attempt to replace the log.
+pub(super) enum Swapped {
+    /// The copy has replaced the log.
+    Done,
+    /// There were too many new records: copying continues.
+    NotYet(Box<FutureLog>),
+    /// It has failed, and the log is unchanged.
+    Failed(Error),
+}
+
+/// Opens the copy, or creates it. An earlier copy is continued if it is a part of the log, which has been truncated
+/// `truncations` times.
+pub(super) fn open(
+    logs: &LogManager,
+    moving: &Move,
+    truncations: u64,
+    now: Millis,
+) -> Result<FutureLog, Error> {
+    let is_reopened = moving.is_reopened.swap(true, Ordering::AcqRel);
+    // An earlier attempt has synced the records below: they are not read and written again.
+    let recovery_point = moving.view().recovery_point();
+    let fresh = || {
+        let view = PartitionView::new(moving.replica.name.clone());
+        *moving.view.lock() = view.clone();
+        let topic_id = Some(moving.replica.id.topic_id);
+        let settings = moving.replica.settings().log.clone();
+        let options = OpenOptions {
+            reopened: is_reopened,
+            recovery_point,
+            owner: Owner { topic_id, ..Owner::default() },
+            now,
+            ..OpenOptions::default()
+        };
+        logs.open_aside(moving.to, &moving.name, view, settings, options)
+    };
+    clear_away(logs, moving)?;
+    let mut log = fresh()?;
+    if let Some(gap) = log.gap() {
+        // A power loss has taken records of the copy. The log still has them.
+        log.truncate_to(gap, now)?;
+    }
+    let source = moving.replica.shared_view();
+    if !is_part(&log, source)? {
+        tracing::warn!(partition = %moving.replica.name, "an unfinished copy differs from its log: copying again");
+        log.truncate_fully_and_start_at(source.log_start_offset(), now)?;
+    }
+    Ok(FutureLog { log, unsynced: 0, truncations })
+}
+
+/// Renames a directory with the partition's name in the new log directory. An earlier attempt could not give it its old
+/// name back, and the log has new records since.
+fn clear_away(logs: &LogManager, moving: &Move) -> Result<(), Error> {
+    let name = &moving.replica.name;
+    match logs.set_aside(moving.to, name, |name| names::deleted(name, Uuid::random())) {
+        Err(Error::Io(error)) if error.kind() == ErrorKind::NotFound => Ok(()),
+        cleared => cleared.map(drop),
+    }
+}
+
+/// Whether the last batch of the copy is in the log at the same offset.
+fn is_part(log: &Log, source: &PartitionView) -> Result<bool, Error> {
+    let end = log.log_end_offset();
+    if end == log.log_start_offset() {
+        return Ok(true);
+    }
+    if end > source.log_end_offset() || end <= source.log_start_offset() {
+        return Ok(false);
+    }
+    let last = |view: &PartitionView| -> Result<Vec<u8>, Error> {
+        Ok(view.read(end - 1, 0, true, end)?.to_vec()?)
+    };
+    Ok(last(log.view())? == last(source)?)
+}
+
+/// Copies the next records of `source`, and gives their length; 0 if the copy has all committed records.
+pub(super) fn copy(
+    future: &mut FutureLog,
+    source: &PartitionView,
+    now: Millis,
+) -> Result<usize, Error> {
+    let copied = append(&mut future.log, source, CHUNK, source.high_watermark(), now)?;
+    future.unsynced += copied as u64;
+    if copied == 0 || future.unsynced >= SYNC_EVERY {
+        let end = future.log.log_end_offset();
+        future.log.flush(end, now)?;
+        future.unsynced = 0;
+    }
+    Ok(copied)
+}
+
+fn append(
+    log: &mut Log,
+    source: &PartitionView,
+    max_bytes: usize,
+    up_to: Offset,
+    now: Millis,
+) -> Result<usize, Error> {
+    let start = source.log_start_offset();
+    if log.log_end_offset() < start {
+        log.truncate_fully_and_start_at(start, now)?;
+    }
+    let from = log.log_end_offset();
+    let mut copied = 0;
+    if from < up_to {
+        let bytes = Bytes::from(source.read(from, max_bytes, true, up_to)?.to_vec()?);
+        let first =
+            split(&bytes).next().and_then(Result::ok).map(|first| first.header().base_offset);
+        if let Some(first) = first.filter(|first| *first < from && log.size() == 0) {
+            // The log starts in the middle of a batch. The copy starts at the beginning of that batch until it has it.
+            log.truncate_fully_and_start_at(first, now)?;
+        }
+        copied = bytes.len();
+        if !bytes.is_empty() {
+            log.append_as_follower(&bytes, NONE, now)?;
+        }
+    }
+    log.set_high_watermark(source.high_watermark().min(log.log_end_offset()));
+    log.delete_records(start.min(log.view().high_watermark()))?;
+    Ok(copied)
+}
+
+/// Replaces `source` by the copy, while nobody writes. Returns the log to continue with: `source` itself if the copy
+/// has not replaced it. After an error the copy has replaced it, and must be opened again.
+pub(super) fn swap(
+    logs: &LogManager,
+    moving: &Move,
+    mut source: Box<Log>,
+    mut future: FutureLog,
+    now: Millis,
+) -> Result<(Box<Log>, Swapped), Error> {
+    let (end, committed) = (source.log_end_offset(), source.view().high_watermark());
+    match finish(moving, &mut source, &mut future, now) {
+        Ok(true) => {}
+        Ok(false) => return Ok((source, Swapped::NotYet(Box::new(future)))),
+        Err(error) => return Ok((source, Swapped::Failed(error))),
+    }
+    let (replica, from) = (&moving.replica, moving.replica.log_dir());
+    // Before the copy gets the name: otherwise the next start would not know that some of its records are deleted.
+    let noted = logs.note_start(moving.to, &replica.name, future.log.offsets());
+    let exchanged = noted.and_then(|()| exchange_names(logs, moving, &mut source, &mut future.log));
+    if let Err(error) = exchanged {
+        logs.forget(moving.to, &replica.name);
+        return Ok((source, Swapped::Failed(error)));
+    }
+    // From here on the copy is the partition's log, whatever fails.
+    replica.set_log_dir(moving.to);
+    logs.forget(from, &replica.name);
+    *moving.source.lock() = Some(source.dir().to_path_buf());
+    let (verifications, truncations) = (source.take_verifications(), source.truncations());
+    drop((source, future));
+    let mut log = open_moved(logs, replica, now)?;
+    log.resume_verifications(verifications);
+    // Otherwise appends that wait for other replicas would take their records for removed.
+    log.resume_truncations(truncations);
+    if log.log_end_offset() != end {
+        let text = format!("the copy of {} ends elsewhere", replica.name);
+        return Err(ApiError::new(ErrorCode::KafkaStorageError, text).into());
+    }
+    log.set_high_watermark(committed);
+    Ok((log, Swapped::Done))
+}
+
+/// Copies the last records of `source`, and syncs both logs before either is renamed, so that both are complete after a
+/// power loss. False if there are too many records, or the move was cancelled.
+fn finish(
+    moving: &Move,
+    source: &mut Log,
+    future: &mut FutureLog,
+    now: Millis,
+) -> Result<bool, Error> {
+    if future.truncations != source.truncations() {
+        future.truncations = source.truncations();
+        future.log.truncate_fully_and_start_at(source.log_start_offset(), now)?;
+        return Ok(false);
+    }
+    if let Some(gap) = source.gap().filter(|_| !source.view().is_leader()) {
+        // The copy would take the log for whole, and its leader would never send the records again.
+        let text =
+            format!("records from offset {gap} on may be missing until a leader has answered");
+        return Err(ApiError::new(ErrorCode::KafkaStorageError, text).into());
+    }
+    let end = source.log_end_offset();
+    append(&mut future.log, source.view(), LAST, end, now)?;
+    if future.log.log_end_offset() < end || moving.is_cancelled() {
+        // Another leader may remove records that are not committed, and the copy would keep them.
+        future.log.truncate_to(source.view().high_watermark(), now)?;
+        return Ok(false);
+    }
+    source.flush(end, now)?;
+    future.log.close(now)?;
+    #[cfg(debug_assertions)]
+    crate::faults::pass("swap", &moving.replica.name.topic);
+    // Syncing may have taken long.
+    Ok(!moving.is_cancelled())
+}
+
+/// Gives the copy the partition's name, and marks `source` for removal; or gives both their old names back after an
+/// error. Two directories with that name must have the same records: new ones would be in one of them only, and the
+/// next start might use the other.
+fn exchange_names(
+    logs: &LogManager,
+    moving: &Move,
+    source: &mut Log,
+    copy: &mut Log,
+) -> Result<(), Error> {
+    let name = &moving.replica.name;
+    let (own, given_up) = (names::partition(name), names::deleted(name, Uuid::random()));
+    let exchanged = rename(logs, copy, &own).and_then(|()| rename(logs, source, &given_up));
+    let Err(error) = exchanged else { return Ok(()) };
+    if !source.dir().ends_with(&own) {
+        // The rename has worked, but may not be durable. If the log cannot get its name back, the copy replaces it.
+        if let Err(error) = source.rename_dir(&own) {
+            tracing::error!(partition = %name, %error, "a moved replica's old directory may come back");
+            return Ok(());
+        }
+        sync_parent(logs, &source.dir())?;
+    }
+    if let Err(error) = rename(logs, copy, &moving.name) {
+        // The metadata names the other directory. The next attempt renames this one.
+        tracing::warn!(partition = %name, %error, "an unfinished copy has the partition's name");
+    }
+    Err(error)
+}
+
+/// Renames the directory of a log durably.
+fn rename(logs: &LogManager, log: &mut Log, name: &str) -> Result<(), Error> {
+    let renamed = log.rename_dir(name)?;
+    sync_parent(logs, &renamed)
+}
+
+pub(super) fn open_moved(
+    logs: &LogManager,
+    replica: &Replica,
+    now: Millis,
+) -> Result<Box<Log>, Error> {
+    let (view, settings) = (replica.shared_view().clone(), replica.settings().log.clone());
+    Ok(Box::new(logs.open_log(replica.log_dir(), view, settings, replica.owner(), now)?))
+}
+
+fn sync_parent(logs: &LogManager, path: &std::path::Path) -> Result<(), Error> {
+    match path.parent() {
+        Some(parent) => logs.files().fsync_dir(parent).map_err(Error::io(parent.display())),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,97 @@
+//! Lets a leader make sure that it still leads, before it gives an answer that would be wrong from a former one.
+//!
+//! The machine decides by the followers' fetches, which wait at the leader for new records. During a check they are
+//! answered at once, without records, and the followers fetch again at once. So a check takes two round trips.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::replica::Replica;
+use crate::log::waiters::Watch;
+use crate::types::NodeId;
+
+/// How long a leader waits for its followers. A client that is refused then looks for the leader, and comes back if it
+/// is still this one.
+const CHECK_MAX: Duration = Duration::from_secs(3);
+/// The first pause between two looks at the followers, and the longest.
+const PAUSES: [Duration; 2] = [Duration::from_millis(1), Duration::from_millis(16)];
+
+/// Counts a check as running until it is dropped.
+pub(super) struct Running<'a>(&'a AtomicUsize);
+
+impl<'a> Running<'a> {
+    pub(super) fn new(checks: &'a AtomicUsize) -> Self {
+        checks.fetch_add(1, Ordering::SeqCst);
+        Self(checks)
+    }
+}
+
+impl Drop for Running<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::SeqCst);
+    }
+}
+
+impl Replica {
+    /// Whether this node has led the partition at some moment since the call. False also if that cannot be found out:
+    /// a follower in sync is silent.
+    pub async fn still_leads(&self) -> bool {
+        if self.is_alone() {
+            return self.leads();
+        }
+        let _running = Running::new(&self.leadership_checks);
+        let Some(check) = self.machine.lock().check_leadership() else { return false };
+        let (begun, [mut pause, longest]) = (Instant::now(), PAUSES);
+        loop {
+            if let Some(has_led) = self.machine.lock().has_led_at(&check) {
+                return has_led;
+            }
+            if begun.elapsed() >= CHECK_MAX {
+                return false;
+            }
+            // Each time, because a fetch may have begun to wait in the meantime.
+            self.shared_view().waiters().wake_tasks(Watch::LogEnd);
+            sleep(pause).await;
+            pause = longest.min(pause * 2);
+        }
+    }
+
+    /// Whether the fetch of a follower should be answered at once, because a check waits for the next one.
+    pub fn awaits_fetch_of(&self, follower: NodeId) -> bool {
+        self.leadership_checks.load(Ordering::SeqCst) > 0
+            && self.machine.lock().awaits_fetch_of(follower)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use actix::System;
+
+    use super::super::testing::{follower_has, lead_with_follower, replica};
+    use super::*;
+
+    #[test]
+    fn a_leader_waits_for_its_followers_and_a_former_one_in_vain() {
+        System::new().block_on(async {
+            let replica = replica();
+            lead_with_follower(&replica, 3);
+            let follower = replica.clone();
+            let fetching = actix::spawn(async move {
+                loop {
+                    if follower.awaits_fetch_of(2) {
+                        follower_has(&follower, 0);
+                    }
+                    sleep(Duration::from_millis(1)).await;
+                }
+            });
+            assert!(replica.still_leads().await);
+            assert!(!replica.awaits_fetch_of(2), "the check is over");
+            fetching.abort();
+            let begun = Instant::now();
+            assert!(!replica.still_leads().await);
+            assert!(begun.elapsed() >= CHECK_MAX);
+        });
+    }
+}

@@ -1,0 +1,160 @@
+//! The replica of a leader, as followers, the controller and the partition's actor see it: a lock around the machine.
+//!
+//! The fetches of followers arrive on all threads, and most bring no progress, so they only take the lock. The actor
+//! gets a message when the high watermark can move.
+
+use std::sync::atomic::Ordering;
+
+use super::committing::Commit;
+use super::machine::{Altered, Progress, Proposal};
+use super::replica::Replica;
+use crate::error::ErrorCode;
+use crate::log::Log;
+use crate::metadata::topics::PartitionRegistration;
+use crate::types::{LeaderEpoch, Millis, NodeId, Offset};
+
+impl Replica {
+    /// Takes over the state of the partition in newer metadata. `now` is monotonic, as all times here.
+    pub(super) fn update(&self, me: NodeId, now: Millis, partition: &PartitionRegistration) {
+        // Before the leadership: the machine must know the epoch in which this node begins to lead.
+        self.machine.lock().update(me, now, partition);
+        let is_alone = partition.replicas == [me];
+        let was_alone = self.is_alone.swap(is_alone, Ordering::SeqCst);
+        self.update_isr(me, partition);
+        self.set_leadership(partition.leader, partition.leader == me, partition.leader_epoch);
+        // Appends may wait for replicas that are gone.
+        if !is_alone || !was_alone {
+            self.tell_commit();
+        }
+    }
+
+    /// Whether this node began to lead in `leader_epoch` by an unclean election. Then it may lack committed records,
+    /// and write others at their offsets.
+    pub fn is_unclean(&self, leader_epoch: LeaderEpoch) -> bool {
+        self.machine.lock().is_unclean(leader_epoch)
+    }
+
+    /// Whether the partition has no other replica. Then all that is written is committed.
+    pub fn is_alone(&self) -> bool {
+        self.is_alone.load(Ordering::SeqCst)
+    }
+
+    /// Takes note of a follower's fetch. True if the controller should be told of a new in-sync set.
+    ///
+    /// # Errors
+    /// `UNKNOWN_LEADER_EPOCH`, `NOT_LEADER_OR_FOLLOWER`: see `Machine::fetched`.
+    pub fn follower_fetched(&self, progress: &Progress, now: Millis) -> Result<bool, ErrorCode> {
+        let limits = self.settings().replication;
+        let (proposes, can_commit) = {
+            let mut machine = self.machine.lock();
+            let proposes = machine.fetched(progress, now)?;
+            (proposes, machine.can_commit(self.shared_view().log_end_offset(), now, limits))
+        };
+        if can_commit {
+            self.tell_commit();
+        }
+        Ok(proposes)
+    }
+
+    /// Looks for followers that are too far behind. True if the controller should be told of a new in-sync set.
+    pub fn check_lag(&self, now: Millis) -> bool {
+        let limits = self.settings().replication;
+        let end = self.shared_view().log_end_offset();
+        if self.is_alone() || !self.leads() || self.is_offline() {
+            return false;
+        }
+        let mut machine = self.machine.lock();
+        if machine.can_commit(end, now, limits) {
+            // The leader no longer waits for a follower that was about to join.
+            self.tell_commit();
+        }
+        machine.check_lag(end, now, limits)
+    }
+
+    /// The in-sync set that the controller has not answered yet.
+    pub fn proposal(&self) -> Option<Proposal> {
+        self.machine.lock().proposal()
+    }
+
+    /// Takes over the controller's answer to a proposal. True if the proposal must be sent again.
+    pub fn altered(&self, sent: &Proposal, answer: Result<Altered, ErrorCode>) -> bool {
+        let again = self.machine.lock().altered(sent, answer);
+        // Without a replica that lags, the high watermark may move.
+        self.tell_commit();
+        again
+    }
+
+    /// Whether a follower is in sync; false unless this node leads.
+    pub fn is_in_sync(&self, follower: NodeId) -> bool {
+        self.machine.lock().is_in_sync(follower)
+    }
+
+    /// The followers in sync that have the record at `offset`, the one with most records first.
+    pub fn in_sync_with(&self, offset: Offset) -> Vec<NodeId> {
+        self.machine.lock().in_sync_with(offset)
+    }
+
+    /// Whether this leader has committed everything from before its epoch. Until then its high watermark may be lower
+    /// than an offset that consumers have seen from the last leader (KIP-207).
+    pub fn knows_committed(&self) -> bool {
+        let (view, epoch) = (self.shared_view(), self.leader_epoch());
+        let own = view.latest_epoch().filter(|latest| latest.epoch == epoch);
+        own.is_none_or(|own| own.start_offset <= view.high_watermark())
+    }
+
+    /// Whether as many replicas are in sync as `min.insync.replicas` asks for.
+    pub fn has_enough_in_sync(&self) -> bool {
+        self.is_alone() || self.machine.lock().has_enough(self.settings().replication.isr_min)
+    }
+
+    /// The high watermark after `written`, and whether enough replicas are in sync. Called by the owner of the log, in
+    /// the leader epoch `epoch`. None if the metadata has changed again.
+    pub(super) fn commit(
+        &self,
+        log: &Log,
+        epoch: LeaderEpoch,
+        written: Offset,
+        now: Millis,
+    ) -> Option<(Offset, bool)> {
+        if self.is_alone() {
+            return Some((written, true));
+        }
+        let limits = self.settings().replication;
+        let mut machine = self.machine.lock();
+        if machine.needs_begin(epoch) {
+            let begun = log.view().latest_epoch().filter(|latest| latest.epoch == epoch);
+            let start = begun.map_or(log.log_end_offset(), |latest| latest.start_offset);
+            machine.begin(log.view().high_watermark(), start);
+        }
+        Some((machine.commit(written, now, limits)?, machine.has_enough(limits.isr_min)))
+    }
+
+    /// Whether the log, which was opened again and ended at `end_before`, lacks records that this leader has written.
+    pub(super) fn has_lost(&self, log: &Log, end_before: Offset) -> bool {
+        let ((leads, epoch), end) = (log.view().leadership(), log.log_end_offset());
+        leads && !self.is_alone() && self.machine.lock().has_lost(epoch, end, end_before)
+    }
+
+    /// Has the actor move the high watermark. One message is enough for many reasons.
+    pub(super) fn tell_commit(&self) {
+        if !self.commit_due.swap(true, Ordering::SeqCst) {
+            // It fails if the mailbox is full or the actor is starting. The next fetch of a follower tells it again.
+            let _ = self.actor().try_send(Commit::new(self.commit_due.clone()));
+        }
+    }
+}
+
+impl Replica {
+    /// Gives node 1 the leadership of a partition without other replicas, by an unclean election.
+    pub fn elect_uncleanly(&self, leader_epoch: LeaderEpoch) {
+        let partition = PartitionRegistration {
+            replicas: vec![1],
+            isr: vec![1],
+            leader: 1,
+            leader_epoch,
+            leader_recovery_state: crate::metadata::topics::LeaderRecoveryState::Recovering,
+            ..Default::default()
+        };
+        self.update(1, 0, &partition);
+    }
+}

@@ -1,0 +1,455 @@
+//! Decides for the leader of a partition how far the high watermark may move, and which followers are in sync. Pure: no
+//! log, no clock, no messages.
+//!
+//! The metadata has the partition's in-sync set. The leader only proposes a new one, and the controller decides. Until
+//! it has answered, both the old and the proposed set may hold, so the high watermark waits for the replicas of both.
+//!
+//! # What must stay true
+//!
+//! * A record below the high watermark is in the log of every replica that may be elected: the high watermark never
+//!   passes the log end of a replica in either set. It is stored here, under the same lock as the followers' progress,
+//!   so that no follower is proposed by an outdated high watermark.
+//! * A follower is proposed when it has everything up to the high watermark and up to the beginning of this leader's
+//!   epoch, and only under the broker epoch with which it has fetched (KIP-903).
+//! * The high watermark does not move while fewer replicas are in sync than `min.insync.replicas` asks for (KIP-966).
+
+mod leadership_check;
+
+use leadership_check::RoundTrips;
+pub use leadership_check::SessionPlace;
+
+use crate::error::ErrorCode;
+use crate::faults;
+use crate::metadata::topics::{LeaderRecoveryState, PartitionRegistration};
+use crate::types::{LeaderEpoch, Millis, NONE, NodeId, Offset};
+
+/// The log end of a follower that has not fetched from this leader yet.
+const UNKNOWN: Offset = -1;
+
+/// One fetch of a follower.
+#[derive(Clone, Copy, Debug)]
+pub struct Progress {
+    /// The follower.
+    pub follower: NodeId,
+    /// The epoch of its registration; −1 if its request has none.
+    pub broker_epoch: i64,
+    /// The offset that it asks for, which is the end of its log.
+    pub log_end: Offset,
+    /// The beginning of its log; −1 if its request has none.
+    pub log_start: Offset,
+    /// The leader epoch in which the fetch was read.
+    pub leader_epoch: LeaderEpoch,
+    /// The end of this leader's log when the fetch was read.
+    pub leader_end: Offset,
+    /// Whether the metadata allows it to be in sync: it is registered with this epoch, unfenced, and not shutting down.
+    pub is_eligible: bool,
+    /// The fetch session of the request.
+    pub session: SessionPlace,
+}
+
+/// The limits from the configuration.
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    /// `min.insync.replicas`.
+    pub isr_min: usize,
+    /// `replica.lag.time.max.ms`.
+    pub lag_max_ms: Millis,
+}
+
+/// One of the other replicas.
+#[derive(Clone, Debug)]
+struct Follower {
+    id: NodeId,
+    broker_epoch: i64,
+    log_start: Offset,
+    log_end: Offset,
+    is_eligible: bool,
+    /// The last time at which it had everything that the leader had.
+    caught_up: Millis,
+    /// The time of its last fetch, and the end of the leader's log then.
+    last_fetch: (Millis, Offset),
+    round_trips: RoundTrips,
+}
+
+impl Follower {
+    fn new(id: NodeId, caught_up: Millis) -> Self {
+        Self {
+            id,
+            broker_epoch: NONE.into(),
+            log_start: UNKNOWN,
+            log_end: UNKNOWN,
+            is_eligible: false,
+            caught_up,
+            last_fetch: (Millis::MIN, Offset::MAX),
+            round_trips: RoundTrips::default(),
+        }
+    }
+
+    fn fetched(&mut self, progress: &Progress, now: Millis) {
+        let (last_time, last_end) = self.last_fetch;
+        if progress.log_end >= progress.leader_end {
+            self.caught_up = self.caught_up.max(now);
+        } else if progress.log_end >= last_end {
+            // It has everything that was there at its fetch before, so it had caught up then.
+            self.caught_up = self.caught_up.max(last_time);
+        }
+        self.last_fetch = (now, progress.leader_end);
+        self.broker_epoch = progress.broker_epoch;
+        (self.log_start, self.log_end) = (progress.log_start, progress.log_end);
+        self.is_eligible = progress.is_eligible;
+        self.round_trips.fetched(progress.session);
+    }
+
+    /// As in Kafka, a silent follower has caught up while nothing is written. But not if a check of the leadership
+    /// waits for its fetch: consumers would never learn their offsets ([`Machine::check_leadership`]).
+    fn is_caught_up(&self, leader_end: Offset, now: Millis, limits: Limits) -> bool {
+        let has_all = self.log_end == leader_end && !self.round_trips.is_awaited();
+        has_all || now.saturating_sub(self.caught_up) <= limits.lag_max_ms
+    }
+}
+
+/// The state of the log when this leader's epoch began.
+#[derive(Clone, Copy, Debug)]
+struct Begun {
+    high_watermark: Offset,
+    /// The first offset of the epoch.
+    epoch_start: Offset,
+}
+
+/// A new in-sync set for the controller.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Proposal {
+    /// The epoch of this leader.
+    pub leader_epoch: LeaderEpoch,
+    /// The partition epoch that the proposal changes.
+    pub partition_epoch: i32,
+    /// The brokers with their epochs; −1 if the epoch is unknown, or the leader's own.
+    pub isr: Vec<(NodeId, i64)>,
+}
+
+/// The partition's state after a proposal, from the controller.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Altered {
+    /// The leader's epoch.
+    pub leader_epoch: LeaderEpoch,
+    /// The partition's epoch.
+    pub partition_epoch: i32,
+    /// The replicas in sync.
+    pub isr: Vec<NodeId>,
+}
+
+/// See the module.
+#[derive(Debug, Default)]
+pub struct Machine {
+    leader_epoch: LeaderEpoch,
+    partition_epoch: i32,
+    /// Whether the controller must learn that the log is recovered from an unclean election.
+    is_recovering: bool,
+    /// Whether this node began the leader epoch by an unclean election.
+    is_unclean: bool,
+    /// The replicas in sync by the newest metadata, this one among them.
+    isr: Vec<NodeId>,
+    /// The replicas that an answer of the controller has taken out of the set, until the metadata show that here. By a
+    /// `min.insync.replicas` that this leader does not know yet, they may still be elected (KIP-966).
+    leaving: Vec<NodeId>,
+    /// All other replicas. Empty while this node does not lead.
+    followers: Vec<Follower>,
+    /// The in-sync set that the controller has not answered yet. With the broker epochs of the time at which it was
+    /// proposed: a follower that has restarted since may have lost records.
+    proposed: Option<Vec<(NodeId, i64)>>,
+    /// None until the log's owner has told where the epoch begins.
+    begun: Option<Begun>,
+}
+
+impl Machine {
+    /// Takes over newer metadata. After a change of the leader, the followers are unknown until they fetch.
+    pub fn update(&mut self, me: NodeId, now: Millis, partition: &PartitionRegistration) {
+        let leads = partition.leader == me;
+        let is_same_life =
+            leads && self.leader_epoch == partition.leader_epoch && !self.isr.is_empty();
+        if is_same_life && partition.partition_epoch < self.partition_epoch {
+            // The controller has already answered with a newer state.
+            return;
+        }
+        if !leads {
+            return *self = Self::default();
+        }
+        if !is_same_life {
+            *self = Self::default();
+        }
+        let others = partition.replicas.iter().copied().filter(|replica| *replica != me);
+        let follower = |id| {
+            let known = self.followers.iter().find(|known| known.id == id).cloned();
+            let caught_up = if partition.isr.contains(&id) { now } else { Millis::MIN };
+            known.unwrap_or_else(|| Follower::new(id, caught_up))
+        };
+        self.followers = others.map(follower).collect();
+        let (isr, leaving) = (&self.isr, &self.leaving);
+        let has_left =
+            |id: &NodeId| !partition.isr.contains(id) && (isr.contains(id) || leaving.contains(id));
+        for follower in self.followers.iter_mut().filter(|follower| has_left(&follower.id)) {
+            // When it returns, it lacks what was written meanwhile. Producers do not wait until it has copied that.
+            (follower.caught_up, follower.last_fetch) = (Millis::MIN, (Millis::MIN, Offset::MAX));
+        }
+        if self.followers.is_empty() {
+            // Without followers the log moves its high watermark by itself.
+            self.begun = None;
+        }
+        if partition.partition_epoch > self.partition_epoch || !is_same_life {
+            self.proposed = None;
+        }
+        (self.leader_epoch, self.partition_epoch) =
+            (partition.leader_epoch, partition.partition_epoch);
+        self.is_recovering = partition.leader_recovery_state == LeaderRecoveryState::Recovering;
+        self.is_unclean |= self.is_recovering;
+        self.isr.clone_from(&partition.isr);
+        self.leaving.clear();
+        self.forget_outsiders();
+    }
+
+    /// Stops waiting for replicas that are not in sync, until they fetch again: the controller has removed or refused
+    /// them, perhaps because their broker is gone.
+    fn forget_outsiders(&mut self) {
+        let isr = &self.isr;
+        let outsiders = self.followers.iter_mut().filter(|follower| !isr.contains(&follower.id));
+        outsiders.for_each(|follower| follower.is_eligible = false);
+    }
+
+    /// Whether this node began to lead in `leader_epoch` by an unclean election.
+    pub(crate) fn is_unclean(&self, leader_epoch: LeaderEpoch) -> bool {
+        self.is_unclean && self.leader_epoch == leader_epoch
+    }
+
+    /// Whether the log's owner must call [`Machine::begin`] for this epoch.
+    pub fn needs_begin(&self, leader_epoch: LeaderEpoch) -> bool {
+        self.begun.is_none() && self.leader_epoch == leader_epoch && self.leads()
+    }
+
+    /// Tells where the log stands as this node begins to lead. From here on, only the leader writes to the log.
+    pub fn begin(&mut self, high_watermark: Offset, epoch_start: Offset) {
+        self.begun = Some(Begun { high_watermark, epoch_start });
+    }
+
+    /// Takes note of a follower's fetch. True if there is a new proposal.
+    ///
+    /// # Errors
+    /// `UNKNOWN_LEADER_EPOCH` for a node without a replica, which may know newer metadata; `NOT_LEADER_OR_FOLLOWER` for
+    /// a request from before the follower's restart, and for one that was read in an earlier leader epoch.
+    pub fn fetched(&mut self, progress: &Progress, now: Millis) -> Result<bool, ErrorCode> {
+        if progress.leader_epoch != self.leader_epoch {
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
+        let follower = self.followers.iter_mut().find(|known| known.id == progress.follower);
+        let follower = follower.ok_or(ErrorCode::UnknownLeaderEpoch)?;
+        if progress.broker_epoch != i64::from(NONE) && progress.broker_epoch < follower.broker_epoch
+        {
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
+        follower.fetched(progress, now);
+        let (id, log_end, is_eligible) = (follower.id, follower.log_end, follower.is_eligible);
+        let Some(begun) = self.begun.filter(|_| self.proposed.is_none()) else { return Ok(false) };
+        let has_all = log_end >= begun.high_watermark && log_end >= begun.epoch_start;
+        let is_in_sync = self.isr.contains(&id);
+        let joins = has_all && is_eligible && !is_in_sync;
+        if joins {
+            // It may lack records that are not committed, and gets the usual time to copy them.
+            follower.caught_up = now;
+        }
+        // It has lost records that consumers have read, and must not be elected.
+        let leaves = is_in_sync && log_end < begun.high_watermark;
+        if joins {
+            self.propose(self.isr.iter().copied().chain([id]).collect());
+        } else if leaves {
+            self.propose(self.isr.iter().copied().filter(|one| *one != id).collect());
+        }
+        Ok(joins || leaves)
+    }
+
+    /// Proposes an in-sync set without the followers that are too far behind, or reports that the log is recovered.
+    /// True if there is a new proposal.
+    pub fn check_lag(&mut self, leader_end: Offset, now: Millis, limits: Limits) -> bool {
+        if self.proposed.is_some() || self.begun.is_none() {
+            return false;
+        }
+        let lags = |id: &NodeId| {
+            let follower = self.followers.iter().find(|follower| follower.id == *id);
+            follower.is_some_and(|follower| !follower.is_caught_up(leader_end, now, limits))
+        };
+        let kept: Vec<NodeId> = self.isr.iter().copied().filter(|id| !lags(id)).collect();
+        let changes = kept.len() < self.isr.len() || self.is_recovering;
+        if changes {
+            self.propose(kept);
+        }
+        changes
+    }
+
+    fn propose(&mut self, mut isr: Vec<NodeId>) {
+        // As Kafka's leaders send it, and so as tools show it.
+        isr.sort_unstable();
+        let epoch = |id: NodeId| {
+            let follower = self.followers.iter().find(|follower| follower.id == id);
+            (id, follower.map_or(NONE.into(), |follower| follower.broker_epoch))
+        };
+        self.proposed = Some(isr.into_iter().map(epoch).collect());
+    }
+
+    /// The proposal that waits for the controller's answer.
+    pub fn proposal(&self) -> Option<Proposal> {
+        let isr = self.proposed.clone()?;
+        let (leader_epoch, partition_epoch) = (self.leader_epoch, self.partition_epoch);
+        Some(Proposal { leader_epoch, partition_epoch, isr })
+    }
+
+    /// Takes over the controller's answer to a proposal. True if the proposal must be sent again.
+    pub fn altered(&mut self, sent: &Proposal, answer: Result<Altered, ErrorCode>) -> bool {
+        let is_current =
+            sent.leader_epoch == self.leader_epoch && sent.partition_epoch == self.partition_epoch;
+        if !is_current || self.proposed.is_none() {
+            return false;
+        }
+        match answer {
+            Ok(altered) if altered.leader_epoch == self.leader_epoch => {
+                self.partition_epoch = altered.partition_epoch;
+                let before = std::mem::replace(&mut self.isr, altered.isr);
+                self.leaving.extend(before.into_iter().filter(|id| !self.isr.contains(id)));
+                (self.proposed, self.is_recovering) = (None, false);
+                false
+            }
+            // The partition has changed. The metadata will say how. Until then the proposed set may hold.
+            Ok(_)
+            | Err(
+                ErrorCode::UnknownTopicOrPartition
+                | ErrorCode::UnknownTopicId
+                | ErrorCode::FencedLeaderEpoch
+                | ErrorCode::NewLeaderElected
+                | ErrorCode::InvalidUpdateVersion
+                | ErrorCode::InvalidRequest,
+            ) => false,
+            // It did not take effect, and cannot any more. The next fetch of the follower may lead to another one.
+            Err(ErrorCode::IneligibleReplica) => {
+                self.proposed = None;
+                self.forget_outsiders();
+                false
+            }
+            // The controller may have accepted it without our knowledge.
+            Err(_) => true,
+        }
+    }
+
+    /// Whether a log that was opened again in the same leader epoch, and ends at `log_end`, lacks records that this
+    /// leader has written. Followers have them, or consumers have read them. A follower in sync may have been sent
+    /// everything up to `end_before`, and has not told so yet. With other records at these offsets and in this epoch,
+    /// no comparison would find the difference.
+    ///
+    /// A follower that is not in sync is behind, or gone. If all are, nobody else could lead, and the partition would
+    /// be offline for records that were never committed.
+    pub(super) fn has_lost(
+        &self,
+        leader_epoch: LeaderEpoch,
+        log_end: Offset,
+        end_before: Offset,
+    ) -> bool {
+        let told = self.followers.iter().map(|follower| follower.log_end).max();
+        let keeps_up =
+            |follower: &Follower| follower.log_end != UNKNOWN && self.is_in_sync(follower.id);
+        let sent = self.followers.iter().any(keeps_up).then_some(end_before);
+        let begun = self.begun.filter(|_| self.leader_epoch == leader_epoch);
+        let theirs = told.max(sent).unwrap_or(UNKNOWN);
+        begun.is_some_and(|begun| log_end < begun.high_watermark.max(theirs))
+    }
+
+    /// Moves the high watermark as far as the replicas allow, and gives it. `written` is the end of the records that
+    /// this leader has written, and synced if the topic asks for that. None while the epoch has not begun.
+    pub fn commit(&mut self, written: Offset, now: Millis, limits: Limits) -> Option<Offset> {
+        let end = self.replicated(written, now, limits);
+        let begun = self.begun.as_mut()?;
+        begun.high_watermark = begun.high_watermark.max(end.unwrap_or(UNKNOWN));
+        Some(begun.high_watermark)
+    }
+
+    /// Whether [`Machine::commit`] would move the high watermark.
+    pub(super) fn can_commit(&self, written: Offset, now: Millis, limits: Limits) -> bool {
+        let end = self.replicated(written, now, limits);
+        self.begun.is_some_and(|begun| end.is_some_and(|end| end > begun.high_watermark))
+    }
+
+    /// The end of the records that all replicas have on which an election may fall.
+    fn replicated(&self, written: Offset, now: Millis, limits: Limits) -> Option<Offset> {
+        if !self.has_enough(limits.isr_min) {
+            return None;
+        }
+        let counts = |follower: &&Follower| {
+            // One that is about to join is waited for. The high watermark would run ahead of it otherwise, and it could
+            // never join under load.
+            let joins =
+                follower.is_eligible && now.saturating_sub(follower.caught_up) <= limits.lag_max_ms;
+            joins || self.electable().any(|id| id == follower.id)
+        };
+        if faults::is_planted("high-watermark-ahead") {
+            return Some(written);
+        }
+        let ends = self.followers.iter().filter(counts).map(|follower| follower.log_end);
+        Some(ends.min().map_or(written, |end| end.min(written)))
+    }
+
+    /// The replicas in sync by all that the controller may have decided. One may be named more than once.
+    fn electable(&self) -> impl Iterator<Item = NodeId> {
+        let proposed = self.proposed.iter().flatten().map(|(id, _)| id);
+        self.isr.iter().chain(&self.leaving).chain(proposed).copied()
+    }
+
+    /// Whether the metadata has this node as the leader.
+    const fn leads(&self) -> bool {
+        !self.isr.is_empty()
+    }
+
+    /// Whether the follower is in sync by the newest metadata.
+    pub(super) fn is_in_sync(&self, id: NodeId) -> bool {
+        self.isr.contains(&id)
+    }
+
+    /// The followers in sync that can serve a consumer at `offset`, the one with most records first. At the end of its
+    /// log a follower can, too: that is where most consumers are.
+    pub(super) fn in_sync_with(&self, offset: Offset) -> Vec<NodeId> {
+        let has_it = |follower: &&Follower| {
+            self.isr.contains(&follower.id)
+                && (follower.log_start..=follower.log_end).contains(&offset)
+        };
+        let mut found: Vec<_> = self.followers.iter().filter(has_it).collect();
+        found.sort_by_key(|follower| std::cmp::Reverse(follower.log_end));
+        found.into_iter().map(|follower| follower.id).collect()
+    }
+
+    /// The first offset that a replica may have: this leader, whose log begins at `log_start`, or a follower on a live
+    /// node.
+    pub(super) fn low_watermark(
+        &self,
+        log_start: Offset,
+        is_alive: impl Fn(NodeId) -> bool,
+    ) -> Offset {
+        let followers = self.followers.iter().filter(|follower| is_alive(follower.id));
+        followers.map(|follower| follower.log_start).fold(log_start, Offset::min)
+    }
+
+    /// Whether another replica is in sync, and may lead.
+    pub(super) fn has_others_in_sync(&self) -> bool {
+        self.isr.len() > 1
+    }
+
+    /// Whether another replica in sync has fetched since this time. Those that are gone leave the in-sync set soon.
+    pub(super) fn hears_others(&mut self, since: Millis) -> bool {
+        // Otherwise silent replicas would stay in the set while nothing is written.
+        self.await_fetches();
+        let mut members = self.followers.iter().filter(|follower| self.isr.contains(&follower.id));
+        members.any(|follower| follower.last_fetch.0 >= since)
+    }
+
+    /// Whether as many replicas are in sync as `min.insync.replicas` asks for. Kafka caps the setting at the number of
+    /// replicas.
+    pub(super) fn has_enough(&self, isr_min: usize) -> bool {
+        self.isr.len() >= isr_min.min(self.followers.len() + 1)
+    }
+}
+
+#[cfg(test)]
+mod tests;

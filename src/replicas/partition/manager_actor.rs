@@ -1,0 +1,444 @@
+//! Applies the metadata to the replicas of this node: starts, configures and removes them, and sets their leadership.
+//!
+//! The manager keeps the table in which every request looks up its partitions. An actor costs little, so each replica
+//! has one from the start; its log is opened when it is needed. The directories of new replicas are created in the
+//! background, even if nobody writes to them. The manager itself reads and writes no log.
+//!
+//! Its other files: `home` (log directories), `configs` (settings), `starting` (actors).
+//!
+//! # The effects of an image
+//!
+//! | in the image | here |
+//! |---|---|
+//! | a topic that is new, or has new partitions of this node | a replica, its actor, its directory |
+//! | a leader or its epoch | the replica's, at once; appends that wait are held against it |
+//! | a topic that is gone, or a replica of it | out of the table, renamed, removed later |
+//! | a configuration | the settings, then the open log's |
+//! | the first that knows this life of the node | unwanted directories are set aside; new disks are filled |
+//!
+//! Directories are only set aside then, because an older image may lack partitions that were assigned to this node
+//! before it stopped.
+
+use std::collections::{BTreeSet, HashSet};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::{Actor, ActorContext, AsyncContext, Context, Handler, Message};
+use actix_rt::ArbiterHandle;
+use arc_swap::ArcSwap;
+use parking_lot::Mutex;
+use tokio::task::JoinHandle;
+
+use super::configs::opening_max;
+use super::directories::{make_dirs, remove_replica, set_aside};
+use super::mover_actor::{Mover, Placed};
+use super::name_queue::NameQueue;
+use super::opening::Opening;
+use super::places::Places;
+use super::replica::Replica;
+use super::settings::TopicSettings;
+use super::table::PartitionTable;
+use crate::clock::Clock;
+use crate::config::Config;
+use crate::log::manager::LogManager;
+use crate::metadata::Image;
+use crate::metadata::topics::{
+    DIRECTORY_LOST, DIRECTORY_UNASSIGNED, PartitionRegistration, TopicImage,
+};
+use crate::metrics::Metrics;
+use crate::supervision::{DeathWatch, Handle, Port, Settle, Stop};
+use crate::types::{METADATA_TOPIC, NodeId, Offset, TopicIdPartition, TopicPartition, Uuid};
+
+/// How long a replica may delay the publication of the metadata, if it waits for a deleted one of the same name.
+const LATE_MAX: Duration = Duration::from_millis(500);
+
+/// How often the manager looks for logs that have failed since the last time.
+const FAILURES_EVERY: Duration = Duration::from_secs(5);
+
+/// A new image of the cluster's metadata.
+#[derive(Clone)]
+pub struct ImageChanged(pub Arc<Image>);
+
+impl Message for ImageChanged {
+    type Result = ();
+}
+
+/// The parts of the manager.
+#[derive(Clone)]
+pub struct ManagerSpec {
+    /// This node.
+    pub node_id: NodeId,
+    /// The id of this process, which the controller knows.
+    pub incarnation_id: Uuid,
+    /// The node's configuration, dynamic values included.
+    pub config: Arc<ArcSwap<Config>>,
+    /// The log directories.
+    pub logs: Arc<LogManager>,
+    /// The table for look-ups by requests.
+    pub table: Arc<PartitionTable>,
+    /// The threads for the partitions' actors.
+    pub threads: Arc<[ArbiterHandle]>,
+    /// The time.
+    pub clock: Clock,
+    /// Counts.
+    pub metrics: Arc<Metrics>,
+    /// Continues copies of an earlier process.
+    pub mover: Handle<Mover>,
+    /// Receives the log directory of replicas that the metadata has elsewhere.
+    pub placed: Port<Placed>,
+    /// Orders the replicas of one name, if a topic is deleted and created again.
+    pub names: Arc<Mutex<NameQueue>>,
+}
+
+/// The parent of all replicas of the node.
+pub struct PartitionManager {
+    pub(super) spec: ManagerSpec,
+    pub(super) opening: Arc<Opening>,
+    pub(super) closing: Arc<Opening>,
+    /// The partitions that were found at the start, and the number of replicas in each log directory.
+    pub(super) places: Places,
+    /// Whether unknown directories were set aside.
+    pub(super) strays_told: bool,
+    image: Arc<Image>,
+    pub(super) settings: TopicSettings,
+    /// The broker configuration that the replicas have.
+    pub(super) config: Arc<Config>,
+    /// Replicas whose actors were started and may not take messages yet.
+    pub(super) started: Vec<Arc<Replica>>,
+    /// Starts of replicas that wait for a deleted one of the same name.
+    pub(super) late: Vec<JoinHandle<()>>,
+    /// The partitions whose replica was replaced because its log was unusable. That is done once for each: if the new
+    /// log fails too, the cause is not the log.
+    pub(super) replaced: HashSet<TopicIdPartition>,
+    /// The number of failures of logs when the manager last looked.
+    log_failures: u64,
+    pub(super) watch: DeathWatch,
+}
+
+impl PartitionManager {
+    /// A manager without metadata.
+    pub fn new(spec: ManagerSpec, watch: DeathWatch) -> Self {
+        let dirs = spec.logs.dirs().len();
+        let config = spec.config.load_full();
+        Self {
+            spec,
+            opening: Opening::new(dirs, opening_max(&config)),
+            closing: Opening::new(dirs, opening_max(&config)),
+            places: Places::new(dirs),
+            strays_told: false,
+            image: Arc::default(),
+            settings: TopicSettings::default(),
+            config,
+            started: Vec::new(),
+            late: Vec::new(),
+            replaced: HashSet::new(),
+            log_failures: 0,
+            watch,
+        }
+    }
+
+    /// Lists the log directories. Deletions that an earlier process has begun are finished.
+    fn discover(&mut self) {
+        let found = match self.spec.logs.discover() {
+            Ok(found) => found,
+            Err(error) => {
+                tracing::error!(%error, "the log directories cannot be listed");
+                return;
+            }
+        };
+        let deleted = self.places.take_in(found);
+        self.remove_dirs(deleted);
+    }
+
+    pub(super) fn remove_dirs(&self, paths: Vec<PathBuf>) {
+        if paths.is_empty() {
+            return;
+        }
+        let logs = self.spec.logs.clone();
+        drop(crate::blocking::spawn_blocking(move || {
+            for path in paths {
+                if let Err(error) = logs.remove_dir(&path) {
+                    tracing::warn!(path = %path.display(), %error, "a deleted partition's directory stays");
+                }
+            }
+        }));
+    }
+
+    pub(super) fn apply_image(&mut self, image: Arc<Image>) {
+        let before = std::mem::replace(&mut self.image, image.clone());
+        self.spec.names.lock().forget_free();
+        // First: a smaller in-sync set may be enough for the old `min.insync.replicas`, and not for the new one.
+        self.apply_configs(&before, &image);
+        if !image.topics.is_same(&before.topics) {
+            self.apply_topics(&before, &image);
+        }
+        if before.topics.is_empty() {
+            self.remove_orphans(&image);
+        }
+        self.set_strays_aside(&image);
+        self.publish_applied_offset(image.provenance.offset);
+    }
+
+    fn apply_topics(&mut self, before: &Image, image: &Image) {
+        for topic in before.topics.iter() {
+            if image.topics.by_id(topic.id).is_none() {
+                self.topic_gone(topic);
+                self.spec.metrics.topics.forget(&topic.name);
+            }
+        }
+        for topic in image.topics.iter() {
+            let same = before.topics.by_id(topic.id).is_some_and(|old| Arc::ptr_eq(old, topic));
+            if !same {
+                self.topic_changed(image, topic);
+            }
+        }
+    }
+
+    /// Publishes the offset of the applied image, as soon as the actors of new replicas take messages. Their
+    /// directories are created afterwards: a client that creates a topic does not wait for them.
+    fn publish_applied_offset(&mut self, offset: Offset) {
+        let table = self.spec.table.clone();
+        let started = std::mem::take(&mut self.started);
+        let supervisor = self.watch.supervisor().filter(|_| !started.is_empty());
+        let Some(supervisor) = supervisor else { return table.set_applied_offset(offset) };
+        let late = std::mem::take(&mut self.late);
+        let is_new =
+            |replica: &Arc<Replica>| !replica.is_offline() && !self.places.has_found(&replica.name);
+        let new = started.into_iter().filter(is_new);
+        let dirs = make_dirs(self.opening.clone(), new.collect());
+        actix_rt::spawn(async move {
+            let all_late = async {
+                for one in late {
+                    // An error means that the node is stopping.
+                    let _ = one.await;
+                }
+            };
+            let _ = tokio::time::timeout(LATE_MAX, all_late).await;
+            // An error means that the supervisor has ended, and all replicas with it.
+            let _ = supervisor.send(Settle).await;
+            table.set_applied_offset(offset);
+            dirs.await;
+        });
+    }
+
+    /// Removes replicas whose topics are deleted. A restarted manager has no earlier image to compare with, but the
+    /// table still has the replicas.
+    fn remove_orphans(&mut self, image: &Image) {
+        let is_orphan = |replica: &Arc<Replica>| image.topics.by_id(replica.id.topic_id).is_none();
+        let orphans: Vec<_> = self.spec.table.all().into_iter().filter(is_orphan).collect();
+        for replica in orphans {
+            self.remove(&replica);
+            self.spec.metrics.topics.forget(&replica.name.topic);
+        }
+    }
+
+    /// Sets the directories of partitions aside that are not assigned to this node: they were deleted or moved while it
+    /// was down. An image that includes the registration of this process includes all earlier decisions.
+    fn set_strays_aside(&mut self, image: &Image) {
+        if self.strays_told || !self.is_registered_in(image) {
+            return;
+        }
+        self.strays_told = true;
+        self.replace_offline(image);
+        let here: HashSet<_> =
+            self.spec.table.all().iter().map(|replica| replica.name.clone()).collect();
+        let is_stray = |name: &TopicPartition| !here.contains(name) && name.topic != METADATA_TOPIC;
+        let strays = self.places.take_strays(is_stray);
+        let moves = self.spec.table.moves();
+        let moving: HashSet<_> = moves.iter().map(|one| &one.replica.name).collect();
+        let is_over = |name: &TopicPartition| !moving.contains(name);
+        let over = self.places.take_copies().filter(|(name, _)| is_over(name));
+        let over = over.map(|(_, path)| path).collect();
+        self.remove_dirs(over);
+        // Holds each name until its directory is renamed, because the topic may be created again.
+        let strays =
+            strays.into_iter().map(|(name, at)| (self.spec.names.lock().join(&name), name, at));
+        let (strays, logs) = (strays.collect::<Vec<_>>(), self.spec.logs.clone());
+        actix_rt::spawn(async move {
+            for (mut ticket, name, log_dir) in strays {
+                ticket.comes().await;
+                let logs = logs.clone();
+                let aside = crate::blocking::spawn_blocking(move || {
+                    #[cfg(debug_assertions)]
+                    crate::faults::pass("stray", &name.topic);
+                    set_aside(&logs, log_dir, &name);
+                });
+                // An error means that the node is stopping.
+                let _ = aside.await;
+            }
+        });
+    }
+
+    /// Replaces the offline replicas whose records others have ([`PartitionManager::is_replaceable`]).
+    fn replace_offline(&mut self, image: &Image) {
+        let offline = self.spec.table.all().into_iter().filter(|replica| replica.is_offline());
+        let topics: BTreeSet<_> = offline.map(|replica| replica.id.topic_id).collect();
+        for topic in topics.into_iter().filter_map(|id| image.topics.by_id(id)) {
+            self.topic_changed(image, topic);
+        }
+    }
+
+    /// Replaces offline replicas if logs have failed since the last call. An image does the same, but may never come:
+    /// if the metadata has the directory as lost already, the report of the failure changes nothing there.
+    pub(super) fn replace_failed(&mut self) {
+        let failures = self.spec.table.log_failures();
+        if std::mem::replace(&mut self.log_failures, failures) == failures {
+            return;
+        }
+        let image = self.image.clone();
+        self.replace_offline(&image);
+        if !self.started.is_empty() {
+            self.publish_applied_offset(image.provenance.offset);
+        }
+    }
+
+    fn topic_changed(&mut self, image: &Image, topic: &Arc<TopicImage>) {
+        let traffic = self.spec.metrics.topics.of(&topic.name);
+        let mut settings = None;
+        let mut started = Vec::new();
+        for (id, registration) in topic.registrations() {
+            if !registration.is_replica(self.spec.node_id) {
+                if let Some(replica) = self.spec.table.get(&id) {
+                    self.remove(&replica);
+                }
+                continue;
+            }
+            let mut known = self.spec.table.get(&id);
+            if let Some(lost) =
+                known.take_if(|replica| self.is_replaceable(replica, image, registration))
+            {
+                if lost.is_log_unusable() {
+                    tracing::warn!(partition = %lost.name, "its log is of no use: the records are copied from other replicas");
+                    self.replaced.insert(id);
+                }
+                self.remove(&lost);
+            }
+            let replica = known.unwrap_or_else(|| {
+                let settings =
+                    settings.get_or_insert_with(|| self.settings_of(image, &topic.name)).clone();
+                let name = TopicPartition::new(&*topic.name, id.partition);
+                // With `unclean.leader.election.enable`, a replica may even lead without its records.
+                let gives_up =
+                    settings.config.unclean_leader_election_enable && !self.misses_directories();
+                let begins_anew = gives_up || self.may_copy(image, registration);
+                let is_gone = self.is_gone(&name, id, registration);
+                let home = self.home(&name, id, registration).filter(|_| !is_gone);
+                let home = home.or(begins_anew.then_some(None));
+                let log_dir = self.place(&name, id, home.unwrap_or(Some(0)));
+                let replica = Replica::new(name, id, log_dir, settings, traffic.clone());
+                if home.is_none() {
+                    tracing::error!(partition = %replica.name, "its log directory is not there: it is offline until other \
+                        replicas have all records, or unclean.leader.election.enable is set");
+                    if is_gone {
+                        replica.set_log_unusable();
+                    }
+                    replica.set_offline();
+                }
+                let replica = Arc::new(replica);
+                started.push(replica.clone());
+                replica
+            });
+            replica.update(self.spec.node_id, self.spec.clock.monotonic(), registration);
+            self.tell_place(&replica, registration);
+        }
+        self.start_replicas(started);
+    }
+
+    fn place(
+        &mut self,
+        name: &TopicPartition,
+        id: TopicIdPartition,
+        wanted: Option<usize>,
+    ) -> usize {
+        // Of two directories that the metadata does not name, one may belong to a deleted topic of the same name.
+        let wanted = wanted.or_else(|| match &*self.places.found_in(name) {
+            [] | [_] => None,
+            several => several.iter().copied().find(|at| self.is_own(*at, name, id)),
+        });
+        let (logs, config) = (&self.spec.logs, self.spec.config.load());
+        // The metadata log may have a directory of its own, which takes no partitions.
+        let own = config.log_dirs();
+        let is_closed = |dir: &Path| config.is_cordoned(dir) || own.iter().all(|one| one != dir);
+        let pick = |counts: &[usize]| logs.pick_dir(counts, is_closed);
+        self.places.place(name, wanted, pick)
+    }
+
+    /// Reports the log directory of a replica, if the metadata has another one.
+    fn tell_place(&self, replica: &Replica, registration: &PartitionRegistration) {
+        let actual = match replica.is_offline() {
+            false => self.spec.logs.directory_id(replica.log_dir()),
+            // Nobody else knows that it is in a directory that is missing. And the first report of an unusable log may
+            // have been lost.
+            true if !replica.is_alone()
+                && (replica.is_log_unusable()
+                    || registration.directory(self.spec.node_id) == Some(DIRECTORY_UNASSIGNED)) =>
+            {
+                Some(DIRECTORY_LOST)
+            }
+            true => return,
+        };
+        let Some(directory) =
+            actual.filter(|id| registration.directory(self.spec.node_id) != Some(*id))
+        else {
+            return;
+        };
+        // If the queue is full, it is reported again with the next change of the topic.
+        let _ = self.spec.placed.try_send(Placed { id: replica.id, directory });
+    }
+
+    fn topic_gone(&mut self, topic: &TopicImage) {
+        #[cfg(debug_assertions)]
+        crate::faults::pass("gone", &topic.name);
+        for (id, _) in topic.registrations() {
+            if let Some(replica) = self.spec.table.get(&id) {
+                self.remove(&replica);
+            }
+        }
+    }
+
+    /// Removes a replica from the table, ends its actor, and renames its directory, which is removed later.
+    fn remove(&mut self, replica: &Arc<Replica>) {
+        self.spec.table.change(|table| table.remove(replica));
+        // A later topic of the same name may use another log directory.
+        let copy = self.places.forget(&replica.name, replica.log_dir());
+        self.remove_dirs(copy.into_iter().collect());
+        if let Some(moving) = self.spec.table.moving(&replica.id) {
+            moving.cancel();
+        }
+        replica.set_leadership(-1, false, replica.leader_epoch());
+        let Some(supervisor) = self.watch.supervisor() else { return };
+        let ticket = self.spec.names.lock().join(&replica.name);
+        actix_rt::spawn(remove_replica(
+            self.spec.logs.clone(),
+            supervisor,
+            replica.clone(),
+            ticket,
+        ));
+    }
+}
+
+impl Actor for PartitionManager {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Self::Context) {
+        self.discover();
+        ctx.run_interval(FAILURES_EVERY, |manager, _| manager.replace_failed());
+    }
+}
+
+impl Handler<ImageChanged> for PartitionManager {
+    type Result = ();
+
+    fn handle(&mut self, ImageChanged(image): ImageChanged, _: &mut Self::Context) {
+        self.apply_image(image);
+    }
+}
+
+impl Handler<Stop> for PartitionManager {
+    type Result = ();
+
+    fn handle(&mut self, _: Stop, ctx: &mut Self::Context) {
+        ctx.stop();
+    }
+}

@@ -1,0 +1,94 @@
+//! The partitions of a node: one replica for each, and their parent.
+//!
+//! A partition consists of an actor that writes, and a view that readers share. The records of a produce request reach
+//! the actor in one message; fetches only use the view.
+//!
+//! # In which order to read
+//!
+//! 1. [`replica`] is a partition as the rest of the node sees it: its view, the address of its actor, its leadership.
+//!    [`table`] has all replicas.
+//! 2. `actor` is the writer. Its part `lifecycle` opens and closes the log, `syncing` waits for syncs, `committing` for
+//!    other replicas. [`append`] is the type of an append, `inbox` the queue in front of the actor, `verifying` holds
+//!    appends that wait for a transaction coordinator.
+//! 3. [`machine`] decides on the high watermark and the in-sync set of a leader, `leading` has the lock around it.
+//!    With `leadership_check`, a leader makes sure that it still leads. With `damage`, a replica whose records are
+//!    damaged lets another one lead, and mends them. `deletion` waits until the followers have deleted records.
+//! 4. [`manager_actor`] applies the metadata to the replicas; `starting` starts their actors, and `configs` changes
+//!    their settings. `places` chooses their log directories, `home` decides what happens if one is missing, and
+//!    `directories` creates and removes the partitions' own.
+//! 5. Three actors work on all partitions: [`upkeep_actor`] (retention, syncs, checkpoints; scheduled by `upkeep`),
+//!    [`cleaner_actor`] (`cleaner` picks the logs, `compaction` compacts one), [`mover_actor`] (moves to other log
+//!    directories; [`future_log`] is the copy).
+//!
+//! # The life of a replica
+//!
+//! ```text
+//!          image assigns it to this node              first message that needs it
+//!  (none) ─────────▶ directory created ─▶ log closed ─────────────────────────────────▶ log open
+//!                                          ▲  actor without files                      │ │
+//!                                          ╰──────── log fails: actor ends, ───────────╯ │ Stop: log closed,
+//!                                                    the next one recovers the log       ▼ offsets checkpointed
+//!  offline ◀── more than 3 failures a minute                                           stopped
+//!  (none) ◀── image does not assign it any more: renamed, removed after file.delete.delay.ms
+//! ```
+//!
+//! # What must stay true
+//!
+//! * A log has one owner at a time. Other code borrows it for one message of the actor (`WithLog`), or takes it while
+//!   the mailbox waits (`Exchange`).
+//! * The appends of one connection to one partition keep their order, also while the log is being opened and while a
+//!   coordinator is asked.
+//! * An append is answered after the sync that `flush.messages` or `flush.ms` asks for, and with `acks=all` when all
+//!   replicas in sync have it. Consumers can read it then. No append overtakes one that waits.
+//! * The leadership is checked when an append is written, not when its request arrives.
+//! * No code here waits for the disk on a thread that serves requests.
+
+// A replica, as the rest of the node sees it.
+pub mod replica;
+pub mod settings;
+pub mod table;
+
+// The actor that owns and writes the log.
+mod actor;
+pub mod append;
+mod committing;
+mod inbox;
+mod lifecycle;
+mod syncing;
+mod verifying;
+
+// The replica among the others of its partition.
+pub mod damage;
+mod deletion;
+mod leadership_check;
+mod leading;
+pub mod machine;
+
+// The effects of the metadata.
+mod configs;
+mod directories;
+mod home;
+pub mod manager_actor;
+mod name_queue;
+mod opening;
+mod places;
+mod starting;
+
+// Compaction.
+mod cleaner;
+pub mod cleaner_actor;
+mod compaction;
+
+// Moves to other log directories, and the limit for all copies.
+pub mod future_log;
+pub mod mover_actor;
+pub mod throttle;
+
+// Retention, syncs and checkpoints.
+mod upkeep;
+pub mod upkeep_actor;
+
+// Replicas in memory, for tests.
+pub mod testing;
+#[cfg(test)]
+mod tests;

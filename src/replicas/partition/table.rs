@@ -1,0 +1,212 @@
+//! All replicas of this node, by topic id and by name. Every request reads the table; only the manager changes it.
+//!
+//! It is a persistent map behind an atomic pointer: a look-up takes no lock and never waits for a change, and a change
+//! copies a few nodes of the map.
+
+use std::collections::BTreeMap;
+use std::hash::{BuildHasherDefault, Hasher, RandomState};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use arc_swap::ArcSwap;
+use imbl::GenericHashMap;
+use imbl::shared_ptr::DefaultSharedPtr;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use super::future_log::Move;
+use super::replica::Replica;
+use crate::types::{Offset, TopicIdPartition, TopicPartition};
+
+/// A fast hash for topic ids. These are random, and come from the controller, so no client can produce collisions.
+#[derive(Default)]
+pub(super) struct Fold(u64);
+
+impl Hasher for Fold {
+    fn write_u64(&mut self, word: u64) {
+        self.0 = (self.0.rotate_left(5) ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    }
+
+    fn write_u32(&mut self, word: u32) {
+        self.write_u64(u64::from(word));
+    }
+
+    fn write_usize(&mut self, word: usize) {
+        self.write_u64(word as u64);
+    }
+
+    fn write(&mut self, bytes: &[u8]) {
+        let (words, rest) = bytes.as_chunks::<8>();
+        words.iter().for_each(|word| self.write_u64(u64::from_le_bytes(*word)));
+        rest.iter().for_each(|byte| self.write_u64(u64::from(*byte)));
+    }
+
+    fn finish(&self) -> u64 {
+        // The upper bits are the most random ones, and the map uses the lower ones.
+        self.0.rotate_left(32)
+    }
+}
+
+type Ids =
+    GenericHashMap<TopicIdPartition, Arc<Replica>, BuildHasherDefault<Fold>, DefaultSharedPtr>;
+type Names = GenericHashMap<TopicPartition, Arc<Replica>, RandomState, DefaultSharedPtr>;
+
+/// One version of the table.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Replicas {
+    by_id: Ids,
+    /// The same replicas. If a topic was deleted and created again, the new one counts.
+    by_name: Names,
+}
+
+impl Replicas {
+    pub(super) fn insert(&mut self, replica: Arc<Replica>) {
+        self.by_name.insert(replica.name.clone(), replica.clone());
+        self.by_id.insert(replica.id, replica);
+    }
+
+    pub(super) fn remove(&mut self, replica: &Replica) {
+        self.by_id.remove(&replica.id);
+        if self.by_name.get(&replica.name).is_some_and(|known| known.id == replica.id) {
+            self.by_name.remove(&replica.name);
+        }
+    }
+}
+
+/// The replicas of this node.
+#[derive(Debug, Default)]
+pub struct PartitionTable {
+    replicas: ArcSwap<Replicas>,
+    /// The replicas that are moving to another log directory.
+    moves: Mutex<BTreeMap<TopicIdPartition, Arc<Move>>>,
+    /// The offset of the newest metadata image that all replicas have applied.
+    applied_offset: watch::Sender<Offset>,
+    /// See [`PartitionTable::log_failures`].
+    log_failures: AtomicU64,
+}
+
+impl PartitionTable {
+    /// The replica of a partition, if this node has one.
+    pub fn get(&self, id: &TopicIdPartition) -> Option<Arc<Replica>> {
+        self.replicas.load().by_id.get(id).cloned()
+    }
+
+    /// The replica of a partition by its topic's name.
+    pub fn find(&self, name: &TopicPartition) -> Option<Arc<Replica>> {
+        self.replicas.load().by_name.get(name).cloned()
+    }
+
+    /// All replicas, in no particular order.
+    pub fn all(&self) -> Vec<Arc<Replica>> {
+        self.replicas.load().by_id.values().cloned().collect()
+    }
+
+    /// The number of replicas.
+    pub fn len(&self) -> usize {
+        self.replicas.load().by_id.len()
+    }
+
+    /// Whether there are no replicas.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// The replicas that are moving to another log directory.
+    pub fn moves(&self) -> Vec<Arc<Move>> {
+        self.moves.lock().values().cloned().collect()
+    }
+
+    /// How many replicas are moving.
+    pub fn move_count(&self) -> usize {
+        self.moves.lock().len()
+    }
+
+    /// The move of a replica, if there is one.
+    pub fn moving(&self, id: &TopicIdPartition) -> Option<Arc<Move>> {
+        self.moves.lock().get(id).cloned()
+    }
+
+    /// How often logs have failed. After each failure, a follower's log may lack records that its leader counts on.
+    pub fn log_failures(&self) -> u64 {
+        self.log_failures.load(Ordering::SeqCst)
+    }
+
+    /// Counts a failure. Called before the controller is told: the fetchers read the number before each request, and
+    /// would otherwise bring the replica back in sync.
+    pub(super) fn count_log_failure(&self) {
+        self.log_failures.fetch_add(1, Ordering::SeqCst);
+    }
+
+    /// Takes the replicas in failed log directories offline. Uses no files, and may be called on any thread.
+    pub fn take_offline(&self, has_failed: impl Fn(usize) -> bool) {
+        for replica in self.replicas.load().by_id.values() {
+            if !replica.is_offline() && has_failed(replica.log_dir()) {
+                tracing::error!(partition = %replica.name, "the replica is offline with its directory");
+                replica.set_offline();
+            }
+        }
+        self.count_log_failure();
+    }
+
+    /// Waits until every replica has applied the metadata up to `offset` and its actor takes messages.
+    pub async fn until_applied(&self, offset: Offset) {
+        // The channel cannot close: the sender is in `self`.
+        let _ = self.applied_offset.subscribe().wait_for(|applied| *applied >= offset).await;
+    }
+
+    pub(super) fn set_applied_offset(&self, offset: Offset) {
+        self.applied_offset.send_modify(|applied| *applied = offset.max(*applied));
+    }
+
+    pub(super) fn begin_move(&self, moving: Arc<Move>) {
+        self.moves.lock().insert(moving.replica.id, moving);
+    }
+
+    /// Removes a move, unless a newer one has replaced it.
+    pub(super) fn end_move(&self, moving: &Arc<Move>) {
+        let mut moves = self.moves.lock();
+        if moves.get(&moving.replica.id).is_some_and(|known| Arc::ptr_eq(known, moving)) {
+            moves.remove(&moving.replica.id);
+        }
+    }
+
+    /// Changes the table atomically.
+    pub(super) fn change(&self, change: impl FnOnce(&mut Replicas)) {
+        // Only the manager calls this, so there are no concurrent changes.
+        let mut replicas = Replicas::clone(&self.replicas.load());
+        change(&mut replicas);
+        self.replicas.store(Arc::new(replicas));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::partition::testing::replica_with_id;
+
+    #[test]
+    fn a_failed_directory_is_noticed_by_the_fetchers() {
+        let (table, replica) = (PartitionTable::default(), replica_with_id(7, 0));
+        table.change(|table| table.insert(replica.clone()));
+        let before = table.log_failures();
+        table.take_offline(|log_dir| log_dir == 0);
+        assert!(replica.is_offline() && table.log_failures() > before);
+    }
+
+    #[test]
+    fn the_newest_replica_of_a_name_is_found_until_it_is_removed() {
+        let table = PartitionTable::default();
+        let [old, new] = [7, 8].map(|topic| replica_with_id(topic, 3));
+        let other = replica_with_id(8, 4);
+        for replica in [&old, &new, &other] {
+            table.change(|table| table.insert(replica.clone()));
+        }
+        let find = || table.find(&new.name).map(|found| found.id);
+        assert_eq!((find(), table.len()), (Some(new.id), 3));
+        table.change(|table| table.remove(&old));
+        assert_eq!(find(), Some(new.id));
+        table.change(|table| table.remove(&new));
+        assert_eq!((find(), table.len()), (None, 1));
+        assert!(table.find(&other.name).is_some());
+    }
+}

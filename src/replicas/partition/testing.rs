@@ -1,0 +1,132 @@
+//! Replicas in memory, for the tests of all crates that use partitions.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::Actor;
+use actix_rt::Arbiter;
+
+use super::actor::PartitionSpec;
+use super::machine::Progress;
+use super::opening::Opening;
+use super::replica::Replica;
+use super::settings::ReplicaSettings;
+use super::starting::child;
+use crate::clock::Clock;
+use crate::config::{Config, LogConfig};
+use crate::log::Log;
+use crate::log::cache::Limits;
+use crate::log::files::Files;
+use crate::log::files::memory::MemoryFiles;
+use crate::log::manager::LogManager;
+use crate::metadata::topics::PartitionRegistration;
+use crate::metrics::Metrics;
+use crate::supervision::{Intensity, Port, Supervisor};
+use crate::types::{
+    LeaderEpoch, NodeId, Offset, PartitionId, TopicIdPartition, TopicPartition, Uuid,
+};
+
+pub(super) fn config() -> Config {
+    Config::combined([("log.dirs", "/one,/two"), ("log.segment.bytes", "1048576")])
+}
+
+/// A replica without an actor.
+pub fn replica() -> Arc<Replica> {
+    replica_of(0)
+}
+
+pub(super) fn replica_of(partition: PartitionId) -> Arc<Replica> {
+    replica_with_id(7, partition)
+}
+
+/// A replica of the topic `t` with an id of this byte.
+pub(super) fn replica_with_id(topic_id: u8, partition: PartitionId) -> Arc<Replica> {
+    let name = TopicPartition::new("t", partition);
+    let id = TopicIdPartition { topic_id: Uuid::from_bytes([topic_id; 16]), partition };
+    let config = config();
+    let topic = LogConfig::lenient(&config, &Default::default());
+    let settings = ReplicaSettings::new(Arc::new(topic), &config);
+    Arc::new(Replica::new(name, id, 0, settings, Metrics::new().topics.of("t")))
+}
+
+/// The logs of two directories in memory.
+pub(super) fn log_manager(files: MemoryFiles) -> LogManager {
+    let dirs = [PathBuf::from("/one"), PathBuf::from("/two")];
+    dirs.iter().for_each(|dir| files.create_dir(dir).expect("memory does not fail"));
+    files.fsync_dir(Path::new("/")).expect("memory does not fail");
+    let logs =
+        LogManager::open(Arc::new(files), &dirs, Limits::default()).expect("memory does not fail");
+    logs.begin();
+    logs
+}
+
+/// The parts of an actor for a partition whose log is in the first log directory.
+pub(super) fn spec(
+    logs: &Arc<LogManager>,
+    replica: &Arc<Replica>,
+    turns: &Arc<Opening>,
+) -> PartitionSpec {
+    let (opened, closed) = (logs.clone(), logs.clone());
+    let open = move |replica: &Replica, now| {
+        let (view, settings) = (replica.shared_view(), replica.settings().log.clone());
+        opened.open_log(0, view.clone(), settings, replica.owner(), now)
+    };
+    let closed = move |replica: &Replica, log: &Log| closed.closed(0, &replica.name, log.offsets());
+    PartitionSpec {
+        replica: replica.clone(),
+        table: Arc::default(),
+        open: Arc::new(open),
+        opening: turns.clone(),
+        closing: turns.clone(),
+        closed: Arc::new(closed),
+        placed: Port::from_fn(|_| Ok(())),
+        metrics: Metrics::new(),
+        clock: Clock::System,
+    }
+}
+
+/// A partition that this node leads, with its running actor. The supervisor ends it.
+pub async fn running() -> (Arc<Replica>, actix::Addr<Supervisor>) {
+    let logs = Arc::new(log_manager(MemoryFiles::new()));
+    let replica = replica_of(0);
+    replica.set_leadership(1, true, 0);
+    let top = Supervisor::new("partitions", Intensity::per_minute(0), Clock::System)
+        .child(child(spec(&logs, &replica, &Opening::new(2, 2)), &[Arbiter::current()]))
+        .start();
+    while !replica.actor().is_up() {
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    (replica, top)
+}
+
+/// Moves the leadership of a replica of node 1, as new metadata do.
+pub fn elect(replica: &Replica, leader: NodeId, leader_epoch: LeaderEpoch) {
+    replica.set_leadership(leader, leader == 1, leader_epoch);
+}
+
+/// Gives node 1 the leadership of a partition that node 2 follows, in sync.
+pub fn lead_with_follower(replica: &Replica, leader_epoch: LeaderEpoch) {
+    let nodes = vec![1, 2];
+    let (replicas, isr) = (nodes.clone(), nodes);
+    replica.update(
+        1,
+        0,
+        &PartitionRegistration { replicas, isr, leader: 1, leader_epoch, ..Default::default() },
+    );
+}
+
+/// The follower has all records below `log_end`.
+pub fn follower_has(replica: &Replica, log_end: Offset) {
+    let progress = Progress {
+        follower: 2,
+        broker_epoch: -1,
+        log_end,
+        log_start: 0,
+        leader_epoch: replica.leader_epoch(),
+        leader_end: log_end,
+        is_eligible: true,
+        session: (0, 0),
+    };
+    replica.follower_fetched(&progress, 0).expect("the node leads");
+}

@@ -1,0 +1,525 @@
+//! Moves between log directories in memory: the content of the copy, and the state after a crash at any time. And
+//! stopping many partitions.
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Barrier};
+
+use actix::Actor;
+use actix_rt::{Arbiter, System};
+use arc_swap::ArcSwap;
+use tokio::sync::oneshot;
+
+use super::actor::PartitionSpec;
+use super::append::Append;
+use super::cleaner_actor::{Cleaner, CleanerSpec};
+use super::future_log::{Move, Swapped, copy, open, open_moved, swap};
+use super::machine::Progress;
+use super::opening::Opening;
+use super::replica::Replica;
+use super::settings::ReplicaSettings;
+use super::starting::child;
+use super::table::PartitionTable;
+use super::testing::*;
+use crate::clock::Clock;
+use crate::config::{Config, LogConfig};
+use crate::error::ErrorCode;
+use crate::log::Log;
+use crate::log::append::pending;
+use crate::log::cleaner::{self, Candidate, Work};
+use crate::log::files::Files;
+use crate::log::files::memory::{Call, MemoryFiles};
+use crate::log::manager::LogManager;
+use crate::log::names::Directory;
+use crate::log::producers::Origin;
+use crate::metadata::topics::PartitionRegistration;
+use crate::metrics::Metrics;
+use crate::supervision::{DeathWatch, End, Intensity, Port, Stop, Supervisor};
+use crate::testing::until;
+use crate::types::{Millis, Offset, TopicPartition, Uuid};
+use crate::wire::records::BatchBuilder;
+
+mod deleted;
+mod gaps;
+mod lost;
+mod moves;
+mod old_records;
+mod removed;
+
+const NOW: Millis = 1_700_000_000_000;
+
+struct Fixture {
+    logs: LogManager,
+    replica: Arc<Replica>,
+}
+
+impl Fixture {
+    fn new(files: MemoryFiles) -> Self {
+        Self { logs: log_manager(files), replica: replica() }
+    }
+
+    fn open(&self) -> Box<Log> {
+        let mut log = open_moved(&self.logs, &self.replica, NOW).unwrap();
+        log.set_high_watermark(log.log_end_offset());
+        log
+    }
+
+    fn directories(&self) -> Vec<(usize, Directory)> {
+        let found = self.logs.discover().unwrap();
+        let mut found: Vec<_> = found.into_iter().map(|one| (one.log_dir, one.kind)).collect();
+        found.sort_by_key(|(dir, _)| *dir);
+        found
+    }
+}
+
+fn write(log: &mut Log, count: usize, from: usize) {
+    write_as(log, "", count, from);
+}
+
+fn write_as(log: &mut Log, mark: &str, count: usize, from: usize) {
+    for n in from..from + count {
+        let mut batch = BatchBuilder::new().producer(9, 0, i32::try_from(n).unwrap());
+        batch.append(NOW, Some(b"key"), Some(format!("{mark}{n:>500}").as_bytes()));
+        let mut appends = pending([batch.build()], Origin::Client);
+        log.append_as_leader(&mut appends, 3, NOW).unwrap();
+        assert!(appends.iter().all(|append| append.result.as_ref().unwrap().is_ok()));
+    }
+    log.set_high_watermark(log.log_end_offset());
+}
+
+fn bytes(log: &Log) -> Vec<u8> {
+    let (mut at, mut all) = (log.log_start_offset(), Vec::new());
+    while at < log.log_end_offset() {
+        let read = log.view().read(at, 1 << 20, true, log.log_end_offset()).unwrap();
+        all.extend(read.to_vec().unwrap());
+        at = read.next_offset;
+    }
+    all
+}
+
+#[tokio::test]
+async fn a_coordinator_that_loads_reports_damage_too() {
+    let files = MemoryFiles::new();
+    let Fixture { logs, replica } = &Fixture::new(files.clone());
+    let open = || open_moved(logs, replica, NOW).unwrap();
+    let mut log = open();
+    write(&mut log, 5_000, 0);
+    log.close(NOW).unwrap();
+    logs.closed(0, &replica.name, log.offsets());
+    drop(log);
+    let first = files.open(Path::new("/one/t-0/00000000000000000000.log")).unwrap();
+    first.write_at(&[1], 300).unwrap();
+    let _log = open();
+    replica.set_open(true);
+    replica.set_leadership(1, true, 3);
+    assert_eq!(replica.read_bytes(0, 100).await, Err(ErrorCode::CorruptMessage));
+    assert!(replica.damage.lock().is_some());
+}
+
+fn swapped(swapped: Swapped) -> bool {
+    matches!(swapped, Swapped::Done)
+}
+
+#[test]
+fn a_copy_takes_over_with_all_that_the_log_has() {
+    let fixture = Fixture::new(MemoryFiles::new());
+    let mut log = fixture.open();
+    write(&mut log, 5_000, 0);
+    log.delete_records(123).unwrap();
+    let moving = Move::new(fixture.replica.clone(), 1, None);
+    let mut future = open(&fixture.logs, &moving, 0, NOW).unwrap();
+    while copy(&mut future, fixture.replica.shared_view(), NOW).unwrap() > 0 {}
+    assert_eq!((moving.lag(log.view()), moving.view().log_start_offset()), (0, 123));
+    write(&mut log, 10, 5_000);
+    assert_eq!(moving.lag(log.view()), 10);
+    let before = (bytes(&log), log.log_end_offset(), log.view().epochs());
+    let (mut log, outcome) = swap(&fixture.logs, &moving, log, future, NOW).unwrap();
+    assert!(swapped(outcome));
+    assert_eq!((bytes(&log), log.log_end_offset(), log.view().epochs()), before);
+    assert_eq!((fixture.replica.log_dir(), log.log_start_offset()), (1, 123));
+    assert_eq!(log.dir().as_path(), Path::new("/two/t-0"));
+    // The old directory is known, so that nobody has to look for it among thousands.
+    let source = moving.take_source().expect("it is to be removed");
+    assert!(source.starts_with("/one") && source.to_string_lossy().ends_with("-delete"));
+    let at = TopicPartition::new("t", 0);
+    let left = [(0, Directory::Deleted(at.clone())), (1, Directory::Partition(at))];
+    assert_eq!(fixture.directories(), left);
+    // The producer's sequence numbers continue.
+    write(&mut log, 10, 5_010);
+    assert_eq!(log.log_end_offset(), 5_020);
+}
+
+#[test]
+fn what_was_compacted_where_the_log_was_is_not_wanted_where_it_is() {
+    let fixture = Fixture::new(MemoryFiles::new());
+    let mut log = fixture.open();
+    write(&mut log, 10, 0);
+    log.roll(None, NOW).unwrap();
+    write(&mut log, 10, 10);
+    let basis = log.prepare_cleaning().unwrap();
+    let moving = Move::new(fixture.replica.clone(), 1, None);
+    let future = open(&fixture.logs, &moving, 0, NOW).unwrap();
+    let (mut log, outcome) = swap(&fixture.logs, &moving, log, future, NOW).unwrap();
+    assert!(swapped(outcome));
+    log.roll(None, NOW).unwrap();
+    let all = Candidate {
+        first_dirty: 0,
+        first_uncleanable: log.log_end_offset(),
+        clean_bytes: 0,
+        cleanable_bytes: 0,
+        overdue_ms: 0,
+        reset: false,
+    };
+    let limits = cleaner::Limits { map_bytes: 1 << 20, load_factor: 0.9 };
+    let mut work = Work::begin(basis, &all, limits, NOW, &mut |_| true).unwrap();
+    while let Some(made) = work.next(&mut |_| true).unwrap() {
+        assert!(!log.begin_replacing(&made).unwrap(), "it lies in the directory that goes");
+    }
+}
+
+#[test]
+fn too_much_at_the_end_goes_on_copying_and_a_cancelled_move_stays() {
+    let fixture = Fixture::new(MemoryFiles::new());
+    let mut log = fixture.open();
+    write(&mut log, 12_000, 0);
+    let moving = Move::new(fixture.replica.clone(), 1, None);
+    let future = open(&fixture.logs, &moving, 0, NOW).unwrap();
+    let (log, outcome) = swap(&fixture.logs, &moving, log, future, NOW).unwrap();
+    let Swapped::NotYet(mut future) = outcome else { panic!("6 MB are too much at once") };
+    while copy(&mut future, fixture.replica.shared_view(), NOW).unwrap() > 0 {}
+    moving.cancel();
+    let (_, outcome) = swap(&fixture.logs, &moving, log, *future, NOW).unwrap();
+    assert!(!swapped(outcome));
+    assert_eq!(fixture.replica.log_dir(), 0);
+}
+
+#[test]
+fn a_copy_that_was_left_goes_on_if_it_is_like_its_log() {
+    for alike in [true, false] {
+        let files = MemoryFiles::new();
+        let fixture = Fixture::new(files.clone());
+        let mut log = fixture.open();
+        write(&mut log, 3_000, 0);
+        let moving = Move::new(fixture.replica.clone(), 1, None);
+        let mut future = open(&fixture.logs, &moving, 0, NOW).unwrap();
+        copy(&mut future, fixture.replica.shared_view(), NOW).unwrap();
+        let (name, end) = (moving.name.clone(), future.log.log_end_offset());
+        assert!(end > 100);
+        if !alike {
+            log.truncate_to(end - 100, NOW).unwrap();
+            write_as(&mut log, "other", 200, usize::try_from(end).unwrap() - 100);
+        }
+        future.log.close(NOW).unwrap();
+        drop(future);
+        let again = Move::new(fixture.replica.clone(), 1, Some(name));
+        let mut future = open(&fixture.logs, &again, log.truncations(), NOW).unwrap();
+        assert_eq!(future.log.log_end_offset(), if alike { end } else { 0 });
+        while copy(&mut future, fixture.replica.shared_view(), NOW).unwrap() > 0 {}
+        let before = bytes(&log);
+        let (log, outcome) = swap(&fixture.logs, &again, log, future, NOW).unwrap();
+        assert!(swapped(outcome));
+        assert!(bytes(&log) == before);
+    }
+}
+
+#[test]
+fn a_copy_of_records_that_are_gone_begins_anew() {
+    let fixture = Fixture::new(MemoryFiles::new());
+    let mut log = fixture.open();
+    write(&mut log, 300, 0);
+    let moving = Move::new(fixture.replica.clone(), 1, None);
+    let mut future = open(&fixture.logs, &moving, log.truncations(), NOW).unwrap();
+    while copy(&mut future, fixture.replica.shared_view(), NOW).unwrap() > 0 {}
+    log.truncate_to(200, NOW).unwrap();
+    write_as(&mut log, "other", 100, 200);
+    let (log, outcome) = swap(&fixture.logs, &moving, log, future, NOW).unwrap();
+    let Swapped::NotYet(mut future) = outcome else { panic!("the copy has other records") };
+    while copy(&mut future, fixture.replica.shared_view(), NOW).unwrap() > 0 {}
+    let before = (bytes(&log), log.truncations());
+    let (log, outcome) = swap(&fixture.logs, &moving, log, *future, NOW).unwrap();
+    assert!(swapped(outcome) && (bytes(&log), log.truncations()) == before);
+}
+
+#[test]
+fn a_copy_that_is_tried_again_is_not_written_again() {
+    let fixture = Fixture::new(MemoryFiles::new());
+    let mut log = fixture.open();
+    write(&mut log, 3_000, 0);
+    let moving = Move::new(fixture.replica.clone(), 1, None);
+    let mut future = open(&fixture.logs, &moving, 0, NOW).unwrap();
+    while copy(&mut future, fixture.replica.shared_view(), NOW).unwrap() > 0 {}
+    drop(future);
+    let future = open(&fixture.logs, &moving, 0, NOW).unwrap();
+    assert_eq!((future.log.log_end_offset(), future.log.recovery_point()), (3_000, 3_000));
+}
+
+#[test]
+fn a_stop_at_any_time_leaves_a_whole_log() {
+    let files = MemoryFiles::new();
+    let fixture = Fixture::new(files.clone());
+    let mut log = fixture.open();
+    write(&mut log, 300, 0);
+    let end = log.log_end_offset();
+    log.flush(end, NOW).unwrap();
+    fixture.logs.note(0, &fixture.replica.name, || log.offsets());
+    fixture.logs.write_checkpoints();
+    files.keep_deaths();
+    let moving = Move::new(fixture.replica.clone(), 1, None);
+    let mut future = open(&fixture.logs, &moving, 0, NOW).unwrap();
+    while copy(&mut future, fixture.replica.shared_view(), NOW).unwrap() > 0 {}
+    let (_, outcome) = swap(&fixture.logs, &moving, log, future, NOW).unwrap();
+    assert!(swapped(outcome));
+    let deaths = files.take_deaths();
+    assert!(deaths.len() > 10, "{} changes", deaths.len());
+    for (n, death) in deaths.into_iter().enumerate() {
+        for left in [death.after_kill(), death.after_power_loss(n as u64)] {
+            check_left(left, end, n);
+        }
+    }
+}
+
+#[test]
+fn what_was_deleted_on_the_way_stays_so_whenever_it_stops() {
+    let files = MemoryFiles::new();
+    let fixture = Fixture::new(files.clone());
+    let mut log = fixture.open();
+    write(&mut log, 30, 0);
+    let moving = Move::new(fixture.replica.clone(), 1, None);
+    let mut future = open(&fixture.logs, &moving, 0, NOW).unwrap();
+    while copy(&mut future, fixture.replica.shared_view(), NOW).unwrap() > 0 {}
+    log.delete_records(20).unwrap();
+    fixture.logs.note(0, &fixture.replica.name, || log.offsets());
+    fixture.logs.write_checkpoints();
+    files.keep_deaths();
+    let (_, outcome) = swap(&fixture.logs, &moving, log, future, NOW).unwrap();
+    assert!(swapped(outcome));
+    for (n, death) in files.take_deaths().into_iter().enumerate() {
+        for left in [death.after_kill(), death.after_power_loss(n as u64)] {
+            let fixture = Fixture::new(left);
+            for (dir, kind) in fixture.directories() {
+                if matches!(kind, Directory::Partition(_)) {
+                    fixture.replica.set_log_dir(dir);
+                    assert_eq!(fixture.open().log_start_offset(), 20, "change {n}, in {dir}");
+                }
+            }
+        }
+    }
+}
+
+/// Checks that every directory with the partition's name has all records.
+fn check_left(left: MemoryFiles, end: Offset, n: usize) {
+    let fixture = Fixture::new(left);
+    let here = Directory::Partition(TopicPartition::new("t", 0));
+    let mut places = fixture.directories();
+    places.retain(|(_, kind)| *kind == here);
+    assert!(!places.is_empty(), "change {n} loses the log");
+    for (dir, _) in places {
+        fixture.replica.set_log_dir(dir);
+        assert_eq!(fixture.open().log_end_offset(), end, "change {n}, directory {dir}");
+    }
+}
+
+#[test]
+fn a_log_that_starts_within_a_batch_moves_too() {
+    let fixture = Fixture::new(MemoryFiles::new());
+    let mut log = fixture.open();
+    for _ in 0..3 {
+        let mut batch = BatchBuilder::new();
+        (0..10).for_each(|_| batch.append(NOW, Some(b"key"), Some(b"value")));
+        log.append_as_leader(&mut pending([batch.build()], Origin::Client), 3, NOW).unwrap();
+    }
+    log.set_high_watermark(30);
+    log.delete_records(5).unwrap();
+    let moving = Move::new(fixture.replica.clone(), 1, None);
+    let mut future = open(&fixture.logs, &moving, 0, NOW).unwrap();
+    while copy(&mut future, fixture.replica.shared_view(), NOW).unwrap() > 0 {}
+    let before = bytes(&log);
+    let (log, outcome) = swap(&fixture.logs, &moving, log, future, NOW).unwrap();
+    assert!(swapped(outcome));
+    assert_eq!((log.log_start_offset(), log.log_end_offset()), (5, 30));
+    assert!(bytes(&log) == before);
+}
+
+/// The end of the log that the next start uses, if the metadata has it in the log directory `named`.
+fn found_after(left: MemoryFiles, named: usize) -> Offset {
+    let fixture = Fixture::new(left);
+    let here = Directory::Partition(TopicPartition::new("t", 0));
+    let places: Vec<_> = fixture.directories().into_iter().filter(|(_, is)| *is == here).collect();
+    let at = places.iter().find(|(dir, _)| *dir == named).or(places.first());
+    fixture.replica.set_log_dir(at.expect("it is somewhere").0);
+    fixture.open().log_end_offset()
+}
+
+/// Lets one call fail while a copy replaces its log, and continues with the result. False if the call never happened.
+fn outlives_a_failure(call: Call, passes: usize) -> bool {
+    let files = MemoryFiles::new();
+    let fixture = Fixture::new(files.clone());
+    let mut log = fixture.open();
+    write(&mut log, 10, 0);
+    log.flush(10, NOW).unwrap();
+    let moving = Move::new(fixture.replica.clone(), 1, None);
+    let mut future = open(&fixture.logs, &moving, 0, NOW).unwrap();
+    while copy(&mut future, fixture.replica.shared_view(), NOW).unwrap() > 0 {}
+    files.fail_after(passes, call, std::io::ErrorKind::Other);
+    let outcome = swap(&fixture.logs, &moving, log, future, NOW);
+    let has_failed = files.forget_failures() == 0;
+    // The metadata gets the new log directory if the move is complete.
+    let (mut log, named) = match outcome {
+        Ok((log, Swapped::Done)) => (log, 1),
+        Ok((log, _)) => (log, 0),
+        Err(_) => (fixture.open(), 0),
+    };
+    write(&mut log, 5, 10);
+    log.flush(15, NOW).unwrap();
+    for seed in 0..16 {
+        let found = found_after(files.after_power_loss(seed), named);
+        assert_eq!(found, 15, "{call:?} {passes} fails, seed {seed}");
+    }
+    assert_eq!(found_after(files.after_kill(), named), 15, "{call:?} {passes} fails");
+    // The next attempt succeeds.
+    if named == 0 && fixture.replica.log_dir() == 0 {
+        let mut future = open(&fixture.logs, &moving, 0, NOW).unwrap();
+        while copy(&mut future, fixture.replica.shared_view(), NOW).unwrap() > 0 {}
+        let (log, outcome) = swap(&fixture.logs, &moving, log, future, NOW).unwrap();
+        assert!(swapped(outcome) && log.log_end_offset() == 15, "{call:?} {passes} fails");
+    }
+    has_failed
+}
+
+#[test]
+fn a_move_that_fails_loses_nothing_that_is_acknowledged_after() {
+    for call in [Call::Rename, Call::SyncDir] {
+        let failures = (0..).take_while(|passes| outlives_a_failure(call, *passes)).count();
+        assert!(failures >= 2, "{call:?} fails {failures} times");
+    }
+}
+
+/// Appends three values of one key, and closes their segment.
+async fn overwrite(replica: &Replica, from: usize) {
+    let overwritten = replica.with_log(move |log| {
+        write(log, 3, from);
+        log.roll(None, NOW).unwrap();
+        log.flush(log.log_end_offset(), NOW).unwrap();
+    });
+    overwritten.await.unwrap();
+}
+
+#[test]
+fn a_log_on_its_way_is_not_compacted() {
+    System::new().block_on(async {
+        let config = Config::combined([
+            ("log.dirs", "/one,/two"),
+            ("log.cleanup.policy", "compact"),
+            ("log.cleaner.backoff.ms", "1"),
+        ]);
+        let logs = Arc::new(Fixture::new(MemoryFiles::new()).logs);
+        let (turns, table) = (Opening::new(2, 2), Arc::new(PartitionTable::default()));
+        let mut top = Supervisor::new("partitions", Intensity::per_minute(0), Clock::System);
+        let replicas = [0, 1].map(replica_of);
+        for replica in &replicas {
+            let topic = Arc::new(LogConfig::lenient(&config, &Default::default()));
+            replica.set_settings(ReplicaSettings::new(topic, &config));
+            table.change(|table| table.insert(replica.clone()));
+            top = top.child(child(spec(&logs, replica, &turns), &[Arbiter::current()]));
+        }
+        let _top = top.start();
+        for replica in &replicas {
+            until(|| replica.actor().is_up()).await;
+            overwrite(replica, 0).await;
+        }
+        let [moved, other] = &replicas;
+        let moving = Arc::new(Move::new(moved.clone(), 1, None));
+        table.begin_move(moving.clone());
+        let _cleaner = Cleaner::new(
+            CleanerSpec {
+                config: Arc::new(ArcSwap::from_pointee(config)),
+                logs,
+                table: table.clone(),
+                clock: Clock::System,
+                metrics: Metrics::new(),
+                state: Arc::default(),
+            },
+            DeathWatch::nobody(),
+        )
+        .start();
+        let is_compacted = |replica: &Replica| replica.shared_view().size() < 1_000;
+        until(|| is_compacted(other)).await;
+        overwrite(other, 3).await;
+        until(|| is_compacted(other)).await;
+        // The dirtier one would have been compacted first.
+        assert!(!is_compacted(moved));
+        table.end_move(&moving);
+        until(|| is_compacted(moved)).await;
+    });
+}
+
+#[test]
+fn who_asks_for_a_log_that_is_let_go_at_that_moment_gets_it() {
+    System::new().block_on(async {
+        let (replica, _top) = running().await;
+        for _ in 0..50 {
+            let (seen, made, again) = tokio::join!(replica.view(), replica.make(), replica.view());
+            assert_eq!((seen.map(drop), made, again.map(drop)), (Ok(()), Ok(()), Ok(())));
+        }
+    });
+}
+
+#[test]
+fn what_is_written_last_is_synced_in_time_though_nobody_writes_more() {
+    System::new().block_on(async {
+        let config = Config::combined([("log.dirs", "/one"), ("log.flush.interval.ms", "100")]);
+        let logs = Arc::new(Fixture::new(MemoryFiles::new()).logs);
+        let (replica, metrics) = (replica_of(0), Metrics::new());
+        let topic = Arc::new(LogConfig::lenient(&config, &Default::default()));
+        replica.set_settings(ReplicaSettings::new(topic, &config));
+        replica.set_leadership(1, true, 0);
+        let spec = PartitionSpec {
+            metrics: metrics.clone(),
+            ..spec(&logs, &replica, &Opening::new(2, 2))
+        };
+        let _top = Supervisor::new("partitions", Intensity::per_minute(0), Clock::System)
+            .child(child(spec, &[Arbiter::current()]))
+            .start();
+        until(|| replica.actor().is_up()).await;
+        let (reply, answer) = oneshot::channel();
+        let mut batch = BatchBuilder::new();
+        batch.append(NOW, None, Some(b"last"));
+        replica.append(Append::from_client(batch.build(), reply)).unwrap();
+        assert!(answer.await.unwrap().is_ok());
+        until(|| replica.shared_view().recovery_point() == 1).await;
+        assert!(metrics.render(NOW).await.contains("logflushrateandtimems_count 1\n"));
+    });
+}
+
+#[test]
+fn logs_of_one_thread_are_closed_together() {
+    System::new().block_on(async {
+        let files = MemoryFiles::new();
+        let logs = Arc::new(Fixture::new(files.clone()).logs);
+        let (both, turns, thread) = (Arc::new(Barrier::new(2)), Opening::new(2, 2), Arbiter::new());
+        let spec = |replica: &Arc<Replica>| {
+            let (closed, both) = (logs.clone(), both.clone());
+            let closed = move |replica: &Replica, log: &Log| {
+                // As on a slow disk: neither ends before the other has begun.
+                both.wait();
+                closed.closed(0, &replica.name, log.offsets());
+            };
+            PartitionSpec { closed: Arc::new(closed), ..spec(&logs, replica, &turns) }
+        };
+        let (ended, end) = oneshot::channel();
+        let mut top = Supervisor::new("partitions", Intensity::per_minute(0), Clock::System)
+            .on_end(move |end| drop(ended.send(end)));
+        let replicas = [0, 1].map(replica_of);
+        for replica in &replicas {
+            top = top.child(child(spec(replica), &[thread.handle()]));
+        }
+        let top = top.start();
+        for replica in &replicas {
+            until(|| replica.actor().is_up()).await;
+            replica.view().await.unwrap();
+        }
+        top.do_send(Stop);
+        assert_eq!(end.await, Ok(End::Stopped));
+        logs.clean_shutdown(1);
+        assert!(files.read(Path::new("/one/.kafka_cleanshutdown")).is_ok());
+    });
+}

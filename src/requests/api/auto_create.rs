@@ -1,0 +1,129 @@
+//! Creates topics on demand: for clients (`auto.create.topics.enable`), and for the coordinators.
+//!
+//! The handler checks the client's permission before, and a remote controller checks it again. Internal topics are
+//! created on behalf of the node, because any client may need them. Kafka responds with UNKNOWN_TOPIC_OR_PARTITION (or
+//! COORDINATOR_NOT_AVAILABLE) at once, and the client retries. Here the first response includes the topic, if it is
+//! ready within [`CREATE_TIMEOUT_MS`].
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::context::{Call, Context};
+use super::forward;
+use crate::controller::internal_topics::new_topic;
+use crate::controller::requests::RequestContext;
+use crate::error::ErrorCode;
+use crate::logging::Seldom;
+use crate::quota::Mutations;
+use crate::wire::messages::create_topics::{CreateTopicsRequest, CreateTopicsResponse};
+
+/// The time limit for the controller, and for this node's metadata to include the topic.
+const CREATE_TIMEOUT_MS: i64 = 5_000;
+const CREATE_TIMEOUT: Duration = Duration::from_millis(CREATE_TIMEOUT_MS as u64);
+/// The version of the CreateTopics request.
+const CREATE_VERSION: i16 = 7;
+/// The longest pause between two checks.
+const PAUSE_MS_MAX: u64 = 16;
+
+/// Limits the log, because refused clients retry at once.
+static REFUSED: Seldom = Seldom::new();
+
+/// Creates the topics in `names` for the client of a request, with its quota if it has one. Returns the errors of those
+/// that were not created.
+pub(crate) async fn create(
+    call: &Call,
+    names: BTreeSet<String>,
+    mutations: Option<Arc<Mutations>>,
+) -> HashMap<String, ErrorCode> {
+    let ask = async |request: CreateTopicsRequest, asker: RequestContext| {
+        let asker = RequestContext { mutations, ..asker };
+        forward::ask_for_client(call, request, asker).await
+    };
+    create_by(&call.context, names, ask).await
+}
+
+/// Creates the topic of a coordinator on behalf of this node.
+pub async fn create_internal(context: &Context, name: &str) {
+    let ask = async |request: CreateTopicsRequest, asker: RequestContext| {
+        context.controller.send_with(request, asker).await
+    };
+    create_by(context, BTreeSet::from([name.to_owned()]), ask).await;
+}
+
+async fn create_by(
+    context: &Context,
+    names: BTreeSet<String>,
+    ask: impl AsyncFnOnce(
+        CreateTopicsRequest,
+        RequestContext,
+    ) -> Result<CreateTopicsResponse, ErrorCode>,
+) -> HashMap<String, ErrorCode> {
+    let (valid, invalid): (Vec<_>, Vec<_>) =
+        names.into_iter().partition(|name| crate::controller::names::validate(name).is_ok());
+    let mut errors: HashMap<_, _> =
+        invalid.into_iter().map(|name| (name, ErrorCode::InvalidTopicException)).collect();
+    let config = context.config.load_full();
+    let topics = valid.iter().map(|name| new_topic(&config, name)).collect();
+    let request =
+        CreateTopicsRequest { topics, timeout_ms: CREATE_TIMEOUT_MS as i32, ..Default::default() };
+    let asker = context.own_request(CREATE_VERSION, CREATE_TIMEOUT_MS);
+    match tokio::time::timeout(CREATE_TIMEOUT, ask(request, asker))
+        .await
+        .unwrap_or(Err(ErrorCode::RequestTimedOut))
+    {
+        Ok(response) => {
+            for topic in response.topics {
+                let code =
+                    ErrorCode::from_code(topic.error_code).unwrap_or(ErrorCode::UnknownServerError);
+                // After UNKNOWN_TOPIC_OR_PARTITION clients retry, which is right after a timeout, or beyond a quota. If
+                // there are too few brokers, they need an error after which they do not retry for ever.
+                match code {
+                    ErrorCode::None | ErrorCode::TopicAlreadyExists => {}
+                    ErrorCode::RequestTimedOut | ErrorCode::ThrottlingQuotaExceeded => {
+                        errors.insert(topic.name, ErrorCode::UnknownTopicOrPartition);
+                    }
+                    ErrorCode::InvalidTopicException | ErrorCode::TopicAuthorizationFailed => {
+                        errors.insert(topic.name, code);
+                    }
+                    _ => {
+                        if REFUSED.passes() {
+                            let why = topic.error_message.unwrap_or_default();
+                            tracing::warn!(topic = topic.name, %code, why, "a topic that is asked for cannot be made");
+                        }
+                        errors.insert(topic.name, ErrorCode::InvalidReplicationFactor);
+                    }
+                }
+            }
+        }
+        Err(_) => errors
+            .extend(valid.iter().map(|name| (name.clone(), ErrorCode::UnknownTopicOrPartition))),
+    }
+    wait_until_known(context, valid.iter().filter(|name| !errors.contains_key(*name))).await;
+    errors
+}
+
+/// Waits until this node's metadata has the topics, with leaders.
+pub(crate) async fn wait_until_known(
+    context: &Context,
+    names: impl Iterator<Item = &String> + Clone,
+) {
+    // If this node leads a partition, its replica must be ready too, because the client's next request will use it.
+    let there = || {
+        let image = context.image();
+        names.clone().all(|name| {
+            image.topics.by_name(name).is_some_and(|topic| {
+                topic.partitions.iter().all(|(partition, registration)| {
+                    let id = crate::types::TopicIdPartition { topic_id: topic.id, partition };
+                    registration.leader != context.node_id || context.partitions.get(&id).is_some()
+                })
+            })
+        })
+    };
+    let deadline = context.clock.monotonic() + CREATE_TIMEOUT_MS;
+    let mut pause_ms = 1;
+    while !there() && context.clock.monotonic() < deadline {
+        tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+        pause_ms = (pause_ms * 2).min(PAUSE_MS_MAX);
+    }
+}

@@ -1,0 +1,352 @@
+//! The parts that a handler can reach: of the node, the connection and the request. Only look-ups, no decisions.
+//!
+//! There is one [`Context`] for the node, one [`Session`] for each connection, and one [`Call`] for each request.
+//! Configuration and metadata change while the node runs and are kept in an `ArcSwap`: a handler loads them where it
+//! needs them, and uses one load for everything that must be consistent.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::authentication::Authentication;
+use super::fetch_session::FetchSessions;
+use super::producer_ids::ProducerIds;
+use super::share_session::ShareSessions;
+use super::throttle::Meter;
+use super::verification::PartitionOfTransaction;
+use crate::audit::Audit;
+use crate::broker::in_sync_actor::InSync;
+use crate::clock::Clock;
+use crate::config::Config;
+use crate::controller::client::ControllerClient;
+use crate::controller::requests::RequestContext;
+use crate::coordinator::broker_batches::BrokerBatches;
+use crate::coordinator::peers::Peers;
+use crate::coordinator::shards::Shards;
+use crate::error::ErrorCode;
+use crate::group::machine::GroupMachine;
+use crate::log::manager::LogManager;
+use crate::metadata::Image;
+use crate::metadata::features::{GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION};
+use crate::metrics::Metrics;
+use crate::partition::mover_actor::Mover;
+use crate::partition::replica::Replica;
+use crate::partition::table::PartitionTable;
+use crate::principal::Principal;
+use crate::quota::Quotas;
+use crate::raft::Quorum;
+use crate::replication::quota::ReplicationQuota;
+use crate::security::authorizer::Authorizer;
+use crate::share_coordinator::persister::Persister;
+use crate::share_coordinator::service::ShareCoordinator;
+use crate::share_partition::registry::SharePartitions;
+use crate::supervision::Handle;
+use crate::telemetry::Telemetry;
+use crate::transaction::machine::TransactionMachine;
+use crate::types::{Millis, NodeId, Offset, TopicIdPartition};
+use crate::wire::codec::{DecodeError, replace_invalid_utf8};
+use crate::wire::messages::write_txn_markers::WritableTxnMarker;
+
+/// The kind of peers that a listener serves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ListenerKind {
+    /// Clients and other brokers.
+    Broker,
+    /// Brokers and other controllers (`controller.listener.names`).
+    Controller,
+}
+
+/// One connection.
+#[derive(Debug)]
+pub struct Session {
+    /// The name of the listener.
+    pub listener: Arc<str>,
+    /// The kind of the listener.
+    pub kind: ListenerKind,
+    /// The peer.
+    pub peer: SocketAddr,
+    /// The peer's address as Java writes it.
+    pub host: String,
+    /// The peer's identity, or its login.
+    pub authentication: Authentication,
+    /// The client's software name and version, from its ApiVersions request.
+    pub software: OnceLock<(String, String)>,
+    /// Lets the connection count among those of its client's software.
+    pub software_mark: OnceLock<Option<Arc<()>>>,
+    /// Whether the last fetch was a follower's: the metrics tell them from those of consumers.
+    pub by_follower: AtomicBool,
+    /// The client id of the first request. Nearly all later requests have the same.
+    pub client_id: OnceLock<Arc<str>>,
+    /// Set while the client is over a quota: nothing is read from the connection.
+    pub mute: Mute,
+    /// Whether the last request was too large to be started within one time slice. The next request waits until it is
+    /// answered.
+    pub is_long: AtomicBool,
+    /// Dropped with the connection. Fetch sessions use it to tell which connection owns them.
+    pub alive: Arc<()>,
+    /// Set when an enveloped request has reached a node without the active controller.
+    pub misdirected: Option<Arc<AtomicBool>>,
+}
+
+/// Longer client ids are not kept between requests, in bytes.
+const CLIENT_ID_KEPT_MAX: usize = 256;
+
+/// The time for which a client over a quota is not read from (KIP-219). A client within its quotas costs one atomic
+/// load.
+///
+/// Handlers set it and the connection ends it on the same thread, so the lock is never contended.
+#[derive(Debug, Default)]
+pub struct Mute {
+    /// Whether the connection is muted. Checked before every frame.
+    on: AtomicBool,
+    /// The end. Where two quotas are exceeded, the later end counts.
+    until: Mutex<Option<Instant>>,
+}
+
+impl Mute {
+    /// Whether the connection is muted. True until [`Mute::lift`].
+    pub fn is_on(&self) -> bool {
+        // No look at the clock: the connection is woken at the end, and calls `lift`.
+        self.on.load(Ordering::Acquire)
+    }
+
+    /// The end of the mute; none if the connection is not muted.
+    pub fn until(&self) -> Option<Instant> {
+        if self.is_on() { *self.until.lock() } else { None }
+    }
+
+    /// Mutes the connection for `time` from now, or extends the mute.
+    pub fn hold(&self, time: Duration) {
+        let end = Instant::now() + time;
+        let mut until = self.until.lock();
+        *until = Some(until.map_or(end, |known| known.max(end)));
+        self.on.store(true, Ordering::Release);
+    }
+
+    /// Ends the mute if its time is over.
+    pub fn lift(&self, now: Instant) {
+        if self.is_on() && self.until.lock().is_none_or(|until| now >= until) {
+            self.on.store(false, Ordering::Release);
+            *self.until.lock() = None;
+        }
+    }
+}
+
+impl Session {
+    /// The peer; `User:ANONYMOUS` until it is authenticated.
+    pub fn principal(&self) -> &Principal {
+        self.authentication.principal()
+    }
+
+    /// Whether it came through a controller's listener.
+    pub fn is_controllers(&self) -> bool {
+        self.kind == ListenerKind::Controller
+    }
+
+    /// The peer's address as Kafka prints it: `/127.0.0.1`.
+    pub fn client_host(&self) -> String {
+        format!("/{}", self.host)
+    }
+
+    /// The client id in memory that is shared by the connection's requests.
+    ///
+    /// # Errors
+    /// The id is too long to be stored with a group member.
+    pub(super) fn known_as(&self, client_id: &[u8]) -> Result<Arc<str>, DecodeError> {
+        if let Some(first) = self.client_id.get()
+            && first.as_bytes() == client_id
+        {
+            return Ok(first.clone());
+        }
+        let copied: Arc<str> = replace_invalid_utf8(client_id)?.into();
+        if client_id.len() <= CLIENT_ID_KEPT_MAX {
+            // Fails if there is one already: only the first is kept.
+            let _ = self.client_id.set(copied.clone());
+        }
+        Ok(copied)
+    }
+}
+
+/// One request.
+pub struct Call {
+    /// The node's parts.
+    pub context: Arc<Context>,
+    /// The connection.
+    pub session: Arc<Session>,
+    /// The version of the request and of its response.
+    pub version: i16,
+    /// The client uses it to match responses with requests.
+    pub correlation_id: i32,
+    /// The client id.
+    pub client_id: Option<Arc<str>>,
+    /// Measures the thread time of the request; none if no quota needs it.
+    pub(crate) meter: Option<Arc<Meter>>,
+}
+
+/// The parts of a request that its response needs.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Head {
+    pub(crate) version: i16,
+    pub(crate) correlation_id: i32,
+}
+
+impl Call {
+    /// Whether the consumer group protocol (KIP-848) is enabled, in the cluster's features and in this node's
+    /// configuration.
+    pub(crate) fn serves_consumer_groups(&self) -> bool {
+        let config = self.context.config.load();
+        let protocols = config.group_coordinator_rebalance_protocols();
+        self.context.image().features.level(GROUP_VERSION) >= 1
+            && protocols.iter().any(|protocol| protocol.eq_ignore_ascii_case("consumer"))
+    }
+
+    /// Whether share groups (KIP-932) are enabled in the cluster's features.
+    pub(crate) fn serves_share_groups(&self) -> bool {
+        self.context.image().features.level(SHARE_VERSION) >= 1
+    }
+
+    /// The same for the streams group protocol (KIP-1071).
+    pub(crate) fn serves_streams_groups(&self) -> bool {
+        let config = self.context.config.load();
+        let protocols = config.group_coordinator_rebalance_protocols();
+        self.context.image().features.level(STREAMS_VERSION) >= 1
+            && protocols.iter().any(|protocol| protocol.eq_ignore_ascii_case("streams"))
+    }
+
+    /// The request as the controller sees it.
+    pub(crate) fn controller_context(&self, timeout_ms: Option<i32>) -> RequestContext {
+        let deadline =
+            timeout_ms.map(|timeout_ms| self.context.clock.monotonic() + Millis::from(timeout_ms));
+        RequestContext {
+            version: self.version,
+            principal: self.session.principal().clone(),
+            deadline,
+            mutations: None,
+            misdirected: self.session.misdirected.clone(),
+            is_direct: self.session.kind == ListenerKind::Controller
+                && self.session.misdirected.is_none(),
+        }
+    }
+
+    /// The host, port and rack of a broker, at the listener by which the caller has come.
+    pub(super) fn way_to(
+        &self,
+        image: &Image,
+        broker: NodeId,
+    ) -> Option<(String, i32, Option<String>)> {
+        let broker = image.cluster.broker(broker)?;
+        let endpoint = broker.endpoint(&self.session.listener)?;
+        Some((endpoint.host.clone(), endpoint.port.into(), broker.rack.clone()))
+    }
+
+    pub(crate) fn head(&self) -> Head {
+        Head { version: self.version, correlation_id: self.correlation_id }
+    }
+}
+
+/// The parts of the node that handlers reach.
+pub struct Context {
+    /// This node's id.
+    pub node_id: NodeId,
+    /// The cluster's id.
+    pub cluster_id: String,
+    /// The clock.
+    pub clock: Clock,
+    /// The node's configuration, dynamic values included.
+    pub config: Arc<ArcSwap<Config>>,
+    /// The cluster's metadata.
+    pub image: Arc<ArcSwap<Image>>,
+    /// The last offset of the metadata log that `image` includes; −1 before anything is loaded.
+    pub shown: Arc<watch::Sender<Offset>>,
+    /// This node's replicas.
+    pub partitions: Arc<PartitionTable>,
+    /// The log directories; none on a node that is not a broker.
+    pub logs: Option<Arc<LogManager>>,
+    /// Moves replicas between the log directories.
+    pub mover: Handle<Mover>,
+    /// Proposes in-sync sets to the controller.
+    pub in_sync: Handle<InSync>,
+    /// Fetch sessions.
+    pub fetch_sessions: Mutex<FetchSessions>,
+    /// Share sessions.
+    pub share_sessions: Mutex<ShareSessions>,
+    /// The metadata quorum.
+    pub quorum: Quorum,
+    /// The active controller, in this process or in another.
+    pub controller: ControllerClient,
+    /// The partitions that wait for a transaction coordinator on another broker.
+    pub verifications: Arc<BrokerBatches<PartitionOfTransaction>>,
+    /// The transaction markers that wait for partition leaders on other brokers.
+    pub markers: Arc<BrokerBatches<WritableTxnMarker>>,
+    /// Other brokers, for questions about the partitions that they lead.
+    pub brokers: Peers,
+    /// Blocks of producer ids.
+    pub producer_ids: ProducerIds,
+    /// The group coordinator's shards.
+    pub groups: Shards<GroupMachine>,
+    /// The transaction coordinator's shards.
+    pub transactions: Shards<TransactionMachine>,
+    /// The share coordinator's shards on this node.
+    pub share_coordinator: ShareCoordinator,
+    /// Reaches the share coordinators, on this node and others.
+    pub share_persister: Persister,
+    /// The share partitions that this node leads.
+    pub share_partitions: SharePartitions,
+    /// Metrics.
+    pub metrics: Arc<Metrics>,
+    /// Decides about permissions; none if everything is allowed.
+    pub authorizer: Option<Authorizer>,
+    /// The audit log's topic; none if there is none.
+    pub audit: Option<Arc<Audit>>,
+    /// Quotas of clients.
+    pub quotas: Arc<Quotas>,
+    /// The quota on records that this node sends to followers.
+    pub leader_quota: ReplicationQuota,
+    /// Receives the metrics that clients push, if that is enabled.
+    pub telemetry: Option<Arc<Telemetry>>,
+}
+
+impl Context {
+    /// The current metadata image.
+    pub fn image(&self) -> Arc<Image> {
+        self.image.load_full()
+    }
+
+    /// A request to the controller on behalf of this node.
+    pub(crate) fn own_request(&self, version: i16, timeout_ms: Millis) -> RequestContext {
+        let deadline = Some(self.clock.monotonic() + timeout_ms);
+        RequestContext { version, deadline, ..RequestContext::default() }
+    }
+
+    /// The node that clients are told is the controller. Any broker will do, because all forward requests to the
+    /// controller.
+    pub fn some_controller(&self) -> NodeId {
+        let image = self.image.load();
+        if image.cluster.is_alive(self.node_id) {
+            return self.node_id;
+        }
+        image.cluster.alive_brokers().next().map_or(crate::types::NONE, |broker| broker.id)
+    }
+
+    /// This node's replica of a partition.
+    ///
+    /// # Errors
+    /// `NOT_LEADER_OR_FOLLOWER` if other nodes have the replicas, `UNKNOWN_TOPIC_OR_PARTITION` if there is no such
+    /// partition.
+    pub fn replica(&self, id: &TopicIdPartition) -> Result<Arc<Replica>, ErrorCode> {
+        let is_known =
+            || self.image.load().topics.partition_by_id(id.topic_id, id.partition).is_some();
+        match self.partitions.get(id) {
+            Some(replica) if replica.is_published(is_known) => Ok(replica),
+            None if is_known() => Err(ErrorCode::NotLeaderOrFollower),
+            _ => Err(ErrorCode::UnknownTopicOrPartition),
+        }
+    }
+}

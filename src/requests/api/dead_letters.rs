@@ -1,0 +1,245 @@
+//! Writes the records that share groups have given up to the groups' dead-letter queues (KIP-1191).
+//!
+//! The queue is a topic that the group names (`errors.deadletterqueue.topic.name`) and that allows it
+//! (`errors.deadletterqueue.group.enable`). A record of partition n goes to partition n of the queue, or to n modulo
+//! the number of its partitions.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::auto_create::wait_until_known;
+use super::context::Context;
+use crate::controller::internal_topics::new_topic;
+use crate::coordinator::peers::Peers;
+use crate::error::ErrorCode;
+use crate::metadata::Image;
+use crate::metadata::configs::ResourceType;
+use crate::share_partition::registry::{
+    DEAD_LETTER_TOPIC, DeadLetters, GivenUp, Original, WriteLetters,
+};
+use crate::types::{NodeId, Offset, TopicIdPartition};
+use crate::wire::messages::create_topics::{CreatableTopicConfig, CreateTopicsRequest};
+use crate::wire::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use crate::wire::records::{BatchHeader, split};
+
+/// The topic's setting that allows groups to use it as a queue.
+const ALLOWED: &str = "errors.deadletterqueue.group.enable";
+/// The group's setting that asks for keys and values.
+const COPIES: &str = "errors.deadletterqueue.copy.record.enable";
+/// The broker's setting that lets it create queues.
+const CREATES: &str = "errors.deadletterqueue.auto.create.topics.enable";
+/// The broker's setting for the names of queues, with its default.
+const PREFIX: (&str, &str) = ("errors.deadletterqueue.topic.name.prefix", "dlq.");
+
+/// How often a batch of letters is sent at most.
+const ATTEMPTS: u32 = 5;
+/// The pause after the first attempt. Each further one is twice as long.
+const PAUSE: Duration = Duration::from_secs(1);
+/// The time limit of a leader for all replicas to have the letters.
+const PRODUCE_TIMEOUT_MS: i32 = 30_000;
+/// The version of the CreateTopics request, and its time limit.
+const CREATE: (i16, i64) = (7, 5_000);
+/// The most bytes of original records that are read at once.
+const READ_BYTES: usize = 1 << 20;
+
+/// The place of letters.
+struct Queue {
+    topic: String,
+    place: TopicIdPartition,
+    leader: NodeId,
+    bytes_max: usize,
+}
+
+/// The function by which share partitions write dead letters. It is a part of `context`.
+pub fn writer(context: &Weak<Context>, peers: Peers) -> Box<WriteLetters> {
+    let (context, peers) = (context.clone(), Arc::new(peers));
+    Box::new(move |letters| Box::pin(write(context.clone(), peers.clone(), letters)))
+}
+
+async fn write(
+    context: Weak<Context>,
+    peers: Arc<Peers>,
+    letters: DeadLetters,
+) -> Result<(), ErrorCode> {
+    let context = context.upgrade().ok_or(ErrorCode::UnknownServerError)?;
+    let (mut from, mut result) = (0, Ok(()));
+    while let Some(GivenUp { first: next, .. }) = letters.next(from) {
+        let (originals, last) = originals(&context, &letters, next).await;
+        let mut pause = PAUSE;
+        for attempt in 1.. {
+            match send(&context, &peers, &letters, (next, last), &originals).await {
+                Ok(behind) => {
+                    from = behind;
+                    break;
+                }
+                Err(code @ ErrorCode::MessageTooLarge) => {
+                    // The others may fit.
+                    (from, result) = (next + 1, Err(code));
+                    break;
+                }
+                Err(code) if attempt == ATTEMPTS || !code.is_retriable() => return Err(code),
+                Err(_) => tokio::time::sleep(pause).await,
+            }
+            pause *= 2;
+        }
+    }
+    result
+}
+
+/// Sends one batch of letters, for records within `range`. Returns the offset from which the next letters are.
+async fn send(
+    context: &Context,
+    peers: &Peers,
+    letters: &DeadLetters,
+    range: (Offset, Offset),
+    originals: &BTreeMap<Offset, Original>,
+) -> Result<Offset, ErrorCode> {
+    let queue = queue(context, letters).await?;
+    let (records, next) = letters.batch(range, originals, context.clock.now(), queue.bytes_max);
+    let header = BatchHeader::parse(&records).ok().flatten();
+    let count = header.map_or(0, |header| u64::try_from(header.records_count).unwrap_or(0));
+    let partition = PartitionProduceData {
+        index: queue.place.partition,
+        records: Some(records),
+        ..Default::default()
+    };
+    let topic = TopicProduceData {
+        name: queue.topic.into(),
+        topic_id: queue.place.topic_id,
+        partition_data: [partition].into_iter().collect(),
+        ..Default::default()
+    };
+    let request = ProduceRequest {
+        acks: -1,
+        timeout_ms: PRODUCE_TIMEOUT_MS,
+        topic_data: [topic].into_iter().collect(),
+        ..Default::default()
+    };
+    let written = ask(peers, queue.leader, &request).await;
+    context.metrics.dead_letters.sent(&letters.group, count, written.is_ok());
+    written.map(|()| next)
+}
+
+/// Has the leader of a queue write letters.
+async fn ask(peers: &Peers, leader: NodeId, request: &ProduceRequest) -> Result<(), ErrorCode> {
+    let response = peers.ask(leader, request).await?;
+    let answer = response.responses.iter().flat_map(|topic| &topic.partition_responses).next();
+    match answer.map(|answer| answer.error_code) {
+        Some(0) => Ok(()),
+        Some(code) => Err(ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError)),
+        None => Err(ErrorCode::UnknownServerError),
+    }
+}
+
+/// The queue of the group. Creates its topic, if the broker may.
+async fn queue(context: &Context, letters: &DeadLetters) -> Result<Queue, ErrorCode> {
+    let image = context.image();
+    let topic = group_setting(&image, letters, DEAD_LETTER_TOPIC).unwrap_or_default().to_owned();
+    let config = context.config.load_full();
+    let prefix = config.get(PREFIX.0).unwrap_or_else(|| PREFIX.1.to_owned());
+    if topic.is_empty() || topic.starts_with("__") || !topic.starts_with(&prefix) {
+        return Err(ErrorCode::InvalidConfig);
+    }
+    if let Some(found) = find(&image, letters, &topic, config.message_max_bytes())? {
+        return Ok(found);
+    }
+    if config.get(CREATES).is_none_or(|creates| !creates.eq_ignore_ascii_case("true")) {
+        return Err(ErrorCode::InvalidConfig);
+    }
+    let mut wanted = new_topic(&config, &topic);
+    for (name, value) in [(ALLOWED, "true"), ("message.timestamp.type", "CreateTime")] {
+        let value = Some(value.to_owned());
+        let setting = CreatableTopicConfig { name: name.to_owned(), value, ..Default::default() };
+        wanted.configs.push(setting);
+    }
+    let timeout_ms = i32::try_from(CREATE.1).unwrap_or(i32::MAX);
+    let request = CreateTopicsRequest { topics: vec![wanted], timeout_ms, ..Default::default() };
+    let asker = context.own_request(CREATE.0, CREATE.1);
+    context.controller.send_with(request, asker).await?;
+    wait_until_known(context, std::iter::once(&topic)).await;
+    let found = find(&context.image(), letters, &topic, config.message_max_bytes())?;
+    found.ok_or(ErrorCode::UnknownTopicOrPartition)
+}
+
+fn group_setting<'a>(image: &'a Image, letters: &DeadLetters, name: &str) -> Option<&'a str> {
+    image.configs.value(ResourceType::GROUP, &letters.group, name).map(str::trim)
+}
+
+/// The place of the letters in a topic that exists.
+fn find(
+    image: &Image,
+    letters: &DeadLetters,
+    topic: &str,
+    bytes_max: i32,
+) -> Result<Option<Queue>, ErrorCode> {
+    let Some(found) = image.topics.by_name(topic) else { return Ok(None) };
+    let setting = |name| image.configs.value(ResourceType::TOPIC, topic, name).map(str::trim);
+    if setting(ALLOWED).is_none_or(|allowed| !allowed.eq_ignore_ascii_case("true")) {
+        return Err(ErrorCode::InvalidConfig);
+    }
+    let count = i32::try_from(found.partitions.len()).unwrap_or(i32::MAX).max(1);
+    let partition = letters.id.partition % count;
+    let leader = found.partition(partition).and_then(|registration| registration.leader());
+    let own_max = setting("max.message.bytes").and_then(|max| max.parse().ok());
+    Ok(Some(Queue {
+        topic: topic.to_owned(),
+        place: TopicIdPartition { topic_id: found.id, partition },
+        leader: leader.ok_or(ErrorCode::LeaderNotAvailable)?,
+        bytes_max: usize::try_from(own_max.unwrap_or(bytes_max)).unwrap_or(0),
+    }))
+}
+
+/// The keys and values of records from `from` on, if the group asks for them, and the last record that was looked for.
+/// Records that cannot be read are left out: their letters have headers alone.
+async fn originals(
+    context: &Context,
+    letters: &DeadLetters,
+    from: Offset,
+) -> (BTreeMap<Offset, Original>, Offset) {
+    let copies = group_setting(&context.image(), letters, COPIES)
+        .is_some_and(|copies| copies.eq_ignore_ascii_case("true"));
+    let Some(replica) = context.partitions.get(&letters.id).filter(|_| copies) else {
+        return (BTreeMap::new(), letters.given_up.last().map_or(from, |some| some.last));
+    };
+    let nothing = (BTreeMap::new(), letters.next(from).map_or(from, |some| some.last));
+    let Ok(view) = replica.view().await else { return nothing };
+    let wanted = letters.clone();
+    let reading = crate::blocking::spawn_blocking(move || {
+        let found = view.read(from, READ_BYTES, true, view.high_watermark()).ok()?;
+        Some(collect(&found.to_vec().ok()?, from, &wanted))
+    });
+    reading.await.ok().flatten().unwrap_or(nothing)
+}
+
+/// The wanted records from `from` on in whole batches, up to about a mebibyte. Also returns the last record that was
+/// looked for.
+fn collect(
+    batches: &[u8],
+    from: Offset,
+    wanted: &DeadLetters,
+) -> (BTreeMap<Offset, Original>, Offset) {
+    let (mut originals, mut size, mut seen) = (BTreeMap::new(), 0, from);
+    for batch in split(batches).flatten() {
+        let Ok(mut records) = batch.stream(i32::MAX as usize) else { break };
+        while let Ok(Some(record)) = records.next_record() {
+            if size > READ_BYTES {
+                return (originals, seen);
+            }
+            match wanted.next(record.offset) {
+                None => return (originals, record.offset),
+                Some(next) if next.first == record.offset && record.offset >= from => {
+                    let [key, value] =
+                        [record.key, record.value].map(|bytes| bytes.map(Bytes::copy_from_slice));
+                    size += record.size_in_bytes;
+                    originals.insert(record.offset, Original { key, value });
+                }
+                Some(_) => {}
+            }
+            seen = seen.max(record.offset);
+        }
+    }
+    (originals, seen)
+}

@@ -1,0 +1,361 @@
+//! Fetch sessions (KIP-227): the node remembers the partitions that a client fetches, so that each request only names
+//! changes.
+//!
+//! Pure: the time is passed in, and no records are read here. A request becomes a [`Plan`]. After its partitions are
+//! read, the plan says which of them the response must include.
+//!
+//! A consumer of a thousand partitions, of which three get records, receives three. Two numbers in the request identify
+//! its place in a session:
+//!
+//! ```text
+//! id, epoch    meaning                                 partitions in the response
+//! 0, −1        a fetch without a session (and v4–6)    all; id 0
+//! n, −1        the last of session n, which ends       all; id 0
+//! n, 0         the first of a new one; n ends          all; the new id, or 0 if there is no room
+//! n, e         the next of session n                   those that have changed; id n
+//! ```
+//!
+//! The epoch counts the requests of a session. A repeated request, or one after a lost request, has the wrong epoch and
+//! is refused, because client and node would remember different partitions from then on. After the greatest number the
+//! epoch goes on with 1, never with 0.
+//!
+//! A partition has changed if it has records, an error, or another high watermark or log start offset than in the last
+//! response. After an error it is included once more, so that the client learns that the error is over.
+//!
+//! A session belongs to the last connection that used it, until that is closed. Responses can be ten thousand times as
+//! large as requests, and could otherwise fill the buffers of any number of connections. A client moves its session to
+//! another connection only after losing the first, and starts a new session if the node has not noticed that yet.
+//!
+//! # Slots
+//!
+//! As in Kafka's FetchSessionCache, any request for partitions gets a free slot. When all are taken, a new session can
+//! replace one that was not used for `eviction_ms`, or one that is older than that and has a lower priority: a
+//! consumer's session gives way to a follower's, and a smaller one to a larger one of the same kind. A client without a
+//! slot gets id 0, and names all partitions in each request. Kafka limits only the number of sessions; here their
+//! memory is limited too.
+
+mod session;
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use self::session::{Remembered, Session, next_epoch};
+use crate::error::ErrorCode;
+use crate::types::{LeaderEpoch, Millis, NONE, Offset, PartitionId, TopicId};
+use crate::wire::codec::Text;
+
+/// The id of requests without a session.
+const INVALID_SESSION_ID: i32 = 0;
+/// The epoch of a request that starts a session.
+const INITIAL_EPOCH: i32 = 0;
+/// The epoch of a request without a session. It ends the session that it names.
+const FINAL_EPOCH: i32 = -1;
+
+/// The memory limit for the partitions of all sessions, in bytes: enough for over half a million. Clients can name
+/// partitions that do not exist.
+const WEIGHT_MAX: usize = 64 << 20;
+
+/// A topic as the request names it: by id since version 13, by name before.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum TopicRef {
+    Id(TopicId),
+    /// A name in its own memory, shared by the topic's partitions.
+    Name(Text),
+}
+
+/// One partition to read.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Wanted {
+    /// As in the request, because the response must use the same.
+    pub(crate) topic: TopicRef,
+    pub(crate) partition: PartitionId,
+    /// The first offset to read.
+    pub(crate) fetch_offset: Offset,
+    /// The limit for this partition. A larger first batch is sent all the same.
+    pub(crate) max_bytes: i32,
+    /// The leader epoch that the reader knows; −1 if the request has none.
+    pub(crate) leader_epoch: LeaderEpoch,
+    /// The epoch of the reader's last record; −1 if the request has none, and then the logs are not compared.
+    pub(crate) last_fetched_epoch: LeaderEpoch,
+    pub(crate) log_start_offset: Offset,
+}
+
+/// The state of a partition in a response, beside its records. An incremental response leaves out unchanged partitions.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct Outcome {
+    /// An error, or the reader's log has diverged.
+    pub(crate) error: bool,
+    pub(crate) records_bytes: usize,
+    pub(crate) high_watermark: Offset,
+    pub(crate) log_start_offset: Offset,
+}
+
+/// How one request is served.
+#[derive(Debug)]
+pub(crate) struct Plan {
+    /// The partitions to read, in this order.
+    pub(crate) wanted: Vec<Wanted>,
+    kind: Kind,
+}
+
+impl Plan {
+    /// The session id of a response without partitions.
+    pub(crate) fn session_id(&self) -> i32 {
+        match self.kind {
+            Kind::Incremental { id, .. } => id,
+            Kind::Sessionless | Kind::New => INVALID_SESSION_ID,
+        }
+    }
+}
+
+#[derive(Debug, PartialEq)]
+enum Kind {
+    /// The response includes every partition, and nothing is remembered.
+    Sessionless,
+    /// The response includes every partition and a new session.
+    New,
+    /// The response includes the partitions that have changed.
+    Incremental {
+        id: i32,
+        /// The session's epoch if no later request has arrived.
+        next_epoch: i32,
+    },
+}
+
+/// The session fields of one request.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SessionRequest {
+    pub(crate) id: i32,
+    pub(crate) epoch: i32,
+    pub(crate) uses_ids: bool,
+    /// Whether the request is a follower's. Its session has priority over a consumer's.
+    pub(crate) from_follower: bool,
+}
+
+/// All sessions of a node.
+#[derive(Debug)]
+pub struct FetchSessions {
+    /// By id. Never more than `slots`.
+    sessions: HashMap<i32, Session>,
+    /// The maximal number of sessions.
+    slots: usize,
+    /// How long an unused session is protected, in ms.
+    eviction_ms: Millis,
+    /// Generates ids, of which only positive ones are used. They must be hard to guess, because anybody who knows an id
+    /// can end the session.
+    random: fn() -> i32,
+    /// The memory of all partitions, in bytes.
+    weight: usize,
+    /// The limit for `weight`. A new session must fit, and a session that grows beyond the limit ends.
+    weight_max: usize,
+    /// The number of sessions that were replaced.
+    evictions: u64,
+}
+
+/// The numbers of sessions, for the metrics.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SessionCounts {
+    /// The open sessions.
+    pub sessions: usize,
+    /// The partitions of all sessions.
+    pub partitions: usize,
+    /// Sessions that have given way to others so far.
+    pub evictions: u64,
+}
+
+impl FetchSessions {
+    /// `slots` is `max.incremental.fetch.session.cache.slots`. A session that was not used for `eviction_ms` can be
+    /// replaced.
+    pub fn new(slots: usize, eviction_ms: Millis, random: fn() -> i32) -> Self {
+        Self {
+            sessions: HashMap::new(),
+            slots,
+            eviction_ms,
+            random,
+            weight: 0,
+            weight_max: WEIGHT_MAX,
+            evictions: 0,
+        }
+    }
+
+    /// The numbers of this moment.
+    pub fn counts(&self) -> SessionCounts {
+        SessionCounts {
+            sessions: self.sessions.len(),
+            partitions: self.sessions.values().map(|session| session.partitions.len()).sum(),
+            evictions: self.evictions,
+        }
+    }
+
+    /// Turns a request into a plan. `connection` lives as long as the request's connection.
+    ///
+    /// # Errors
+    /// `FETCH_SESSION_ID_NOT_FOUND`, `INVALID_FETCH_SESSION_EPOCH`, `FETCH_SESSION_TOPIC_ID_ERROR`.
+    pub(crate) fn begin(
+        &mut self,
+        request: SessionRequest,
+        partitions: Vec<Wanted>,
+        forgotten: &[(TopicRef, PartitionId)],
+        connection: &Arc<()>,
+        now: Millis,
+    ) -> Result<Plan, ErrorCode> {
+        if request.epoch == FINAL_EPOCH || request.epoch == INITIAL_EPOCH {
+            if request.id != INVALID_SESSION_ID {
+                self.remove(request.id);
+            }
+            let kind = if request.epoch == FINAL_EPOCH { Kind::Sessionless } else { Kind::New };
+            return Ok(Plan { wanted: distinct(partitions), kind });
+        }
+        let session =
+            self.sessions.get_mut(&request.id).ok_or(ErrorCode::FetchSessionIdNotFound)?;
+        if session.connection.as_ptr() != Arc::as_ptr(connection) {
+            if session.connection.strong_count() > 0 {
+                return Err(ErrorCode::FetchSessionIdNotFound);
+            }
+            session.connection = Arc::downgrade(connection);
+        }
+        if session.uses_ids != request.uses_ids {
+            return Err(ErrorCode::FetchSessionTopicIdError);
+        }
+        if session.epoch != request.epoch {
+            return Err(ErrorCode::InvalidFetchSessionEpoch);
+        }
+        let before = session.weight;
+        session.change(partitions, forgotten);
+        let after = session.weight;
+        self.weight = self.weight - before + after;
+        if after > before && self.weight > self.weight_max {
+            // A client that repeats its first request gets a response without a session.
+            self.remove(request.id);
+            return Err(ErrorCode::FetchSessionIdNotFound);
+        }
+        session.epoch = next_epoch(session.epoch);
+        session.last_used = now;
+        let wanted =
+            session.partitions.iter().map(|remembered| remembered.wanted.clone()).collect();
+        Ok(Plan { wanted, kind: Kind::Incremental { id: request.id, next_epoch: session.epoch } })
+    }
+
+    /// The partitions of the plan that the response includes, and the session id. `outcomes` are in the plan's order.
+    pub(crate) fn finish(
+        &mut self,
+        plan: &Plan,
+        request: SessionRequest,
+        outcomes: &[Outcome],
+        now: Millis,
+    ) -> (i32, Vec<bool>) {
+        match plan.kind {
+            Kind::Sessionless => (INVALID_SESSION_ID, vec![true; outcomes.len()]),
+            Kind::New => (self.remember(plan, request, outcomes, now), vec![true; outcomes.len()]),
+            Kind::Incremental { id, next_epoch } => {
+                let Some(session) = self.sessions.get_mut(&id) else {
+                    return (id, vec![true; outcomes.len()]);
+                };
+                // Another request has changed the session in the meantime, so this response is not remembered.
+                if session.epoch != next_epoch {
+                    return (id, vec![true; outcomes.len()]);
+                }
+                (id, session.update(outcomes))
+            }
+        }
+    }
+
+    #[cfg(test)]
+    fn len(&self) -> usize {
+        self.sessions.len()
+    }
+
+    /// Stores a new session if there is a slot for it. Returns its id, or 0.
+    fn remember(
+        &mut self,
+        plan: &Plan,
+        request: SessionRequest,
+        outcomes: &[Outcome],
+        now: Millis,
+    ) -> i32 {
+        if plan.wanted.is_empty() || !self.make_room(request.from_follower, plan.wanted.len(), now)
+        {
+            return INVALID_SESSION_ID;
+        }
+        let id = loop {
+            let id = (self.random)();
+            if id > INVALID_SESSION_ID && !self.sessions.contains_key(&id) {
+                break id;
+            }
+        };
+        let session = Session::new(request, &plan.wanted, outcomes, now);
+        let weight = session.weight;
+        if self.weight + weight > self.weight_max {
+            return INVALID_SESSION_ID;
+        }
+        self.weight += weight;
+        self.sessions.insert(id, session);
+        id
+    }
+
+    fn remove(&mut self, id: i32) -> bool {
+        let removed = self.sessions.remove(&id);
+        self.weight -= removed.as_ref().map_or(0, |session| session.weight);
+        removed.is_some()
+    }
+
+    /// Whether there is a slot for a session of `size` partitions. Another session may be removed for it.
+    fn make_room(&mut self, privileged: bool, size: usize, now: Millis) -> bool {
+        if self.sessions.len() < self.slots {
+            return true;
+        }
+        let stale = |session: &Session| now - session.last_used > self.eviction_ms;
+        let smaller = |session: &Session| {
+            now - session.created > self.eviction_ms
+                && ((privileged && !session.privileged)
+                    || (privileged == session.privileged && session.partitions.len() < size))
+        };
+        let victim = self
+            .sessions
+            .iter()
+            .filter(|(_, session)| stale(session) || smaller(session))
+            .min_by_key(|(_, session)| (session.last_used, session.partitions.len()))
+            .map(|(id, _)| *id);
+        let has_room = victim.is_some_and(|id| self.remove(id));
+        self.evictions += u64::from(has_room);
+        has_room
+    }
+}
+
+/// Each partition once, in its first place and with its last values, as Kafka reads a request into a map. Otherwise a
+/// partition that is named a thousand times would be sent as often.
+fn distinct(named: Vec<Wanted>) -> Vec<Wanted> {
+    if named.len() < 2 {
+        return named;
+    }
+    let mut places = HashMap::with_capacity(named.len());
+    let mut distinct: Vec<Wanted> = Vec::with_capacity(named.len());
+    for wanted in named {
+        let place =
+            *places.entry((wanted.topic.clone(), wanted.partition)).or_insert(distinct.len());
+        match distinct.get_mut(place) {
+            Some(earlier) => *earlier = wanted,
+            None => distinct.push(wanted),
+        }
+    }
+    distinct
+}
+
+impl Wanted {
+    /// Its memory in a session, in bytes.
+    fn weight(&self) -> usize {
+        let name = match &self.topic {
+            TopicRef::Id(_) => 0,
+            TopicRef::Name(name) => name.len(),
+        };
+        size_of::<Remembered>() + name
+    }
+
+    /// Whether the reader is a follower that names its last epoch, to truncate on fetch (KIP-595).
+    pub(crate) fn has_last_fetched_epoch(&self) -> bool {
+        self.last_fetched_epoch != NONE
+    }
+}

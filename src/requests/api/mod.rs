@@ -1,0 +1,347 @@
+//! One file for each Kafka API, and one table of them all.
+//!
+//! A handler checks permissions, translates the request, asks the owner of the state, and translates the reply. It
+//! keeps no state of its own. The connection passes a frame to [`dispatch`] and gets an answer that may not be ready
+//! yet.
+//!
+//! # The path of a request
+//!
+//! ```text
+//! net::connection   a frame without its length; the frames of a connection are started in order
+//!      │
+//!   dispatch        finds the row of the table, checks the version, decodes the header      ─► Refusal: closed
+//!      │
+//!   Row::serve      decodes the body, and calls the handler with a Call (client, node's parts)  ─► Refusal: closed
+//!      │
+//!   handler         checks permissions, then the request, then asks the owner of the state:
+//!      │              the image        Metadata, FindCoordinator, most Describe… and List…
+//!      │              a view           Fetch, ListOffsets, OffsetForLeaderEpoch: without a message to an actor
+//!      │              a partition      Produce, DeleteRecords, WriteTxnMarkers
+//!      │              a shard          groups and transactions, by the hash of their id
+//!      │              the quorum       Vote, Fetch of the metadata log, DescribeQuorum
+//!      │              the controller   changes of the cluster, through `forward`
+//!   Pending         polled by the connection until it is ready; `Measured` measures the time
+//!      │
+//!   Answer          a frame, nothing (acks=0), or the end of the connection
+//! ```
+//!
+//! # Reading order
+//!
+//! Start with [`table`] and [`context`], then [`answer`]. Every handler uses `permissions` with [`authorize`], and
+//! `throttle`. `produce` and `fetch` (with `fetch_session`, `fetch_read` and `fetch_answer`) are the hot paths. The
+//! other handlers follow three patterns: `metadata` is answered from the image, `join_group` by a shard, and
+//! `create_topics` by the controller through `forward`. The transaction APIs share [`transactions`] and `verification`.
+//! With `coordinating`, a coordinator makes sure that it still leads its partition.
+//!
+//! # Invariants
+//!
+//! - Handlers run on the connection's thread, beside thousands of others, and never block. Work that may wait for a
+//!   disk goes to the blocking pool.
+//! - Permissions are checked first, so that a refusal does not reveal whether the resource exists.
+//! - The image may change at every `await`. Values that must be consistent come from one load.
+//! - Each resource that a request names gets its own result or error, because clients wait for each.
+//! - No input can cause a panic. Bytes that are not a request end the connection, as in Kafka. A request that makes no
+//!   sense gets an error.
+//! - Error codes are Kafka's, because clients decide by them: retry, refresh the metadata first, or give up.
+
+pub mod answer;
+pub mod authentication;
+pub mod authorize;
+pub mod context;
+pub mod measured;
+pub mod table;
+
+mod add_offsets_to_txn;
+mod add_partitions_to_txn;
+mod add_raft_voter;
+mod allocate_producer_ids;
+mod alter_client_quotas;
+mod alter_configs;
+mod alter_partition;
+mod alter_partition_reassignments;
+mod alter_replica_log_dirs;
+mod alter_share_group_offsets;
+mod alter_user_scram_credentials;
+mod api_versions;
+mod assign_replicas_to_dirs;
+pub mod auto_create;
+mod begin_quorum_epoch;
+mod broker_heartbeat;
+mod broker_registration;
+mod config_changes;
+mod consumer_group_describe;
+mod consumer_group_heartbeat;
+mod controller_registration;
+mod coordinating;
+mod create_acls;
+mod create_partitions;
+mod create_topics;
+pub mod dead_letters;
+mod deadline;
+mod dedup;
+mod delegation_tokens;
+mod delete_acls;
+mod delete_groups;
+mod delete_records;
+mod delete_share_group_offsets;
+mod delete_topics;
+mod describe_acls;
+mod describe_client_quotas;
+mod describe_cluster;
+mod describe_configs;
+mod describe_groups;
+mod describe_log_dirs;
+mod describe_producers;
+mod describe_quorum;
+mod describe_share_group_offsets;
+mod describe_topic_partitions;
+mod describe_transactions;
+mod describe_user_scram_credentials;
+mod elect_leaders;
+mod end_quorum_epoch;
+mod end_txn;
+mod envelope;
+mod fetch;
+mod fetch_answer;
+mod fetch_follower;
+mod fetch_nearby;
+mod fetch_quorum;
+mod fetch_read;
+pub mod fetch_session;
+mod fetch_snapshot;
+mod find_coordinator;
+mod forward;
+mod get_telemetry_subscriptions;
+mod heartbeat;
+mod incremental_alter_configs;
+mod init_producer_id;
+mod isolation;
+mod join_answer;
+mod join_group;
+mod latest_offsets;
+mod leave_group;
+mod list_config_resources;
+mod list_groups;
+mod list_offsets;
+mod list_partition_reassignments;
+mod list_transactions;
+mod metadata;
+mod offset_commit;
+mod offset_delete;
+mod offset_fetch;
+mod offset_for_leader_epoch;
+mod permissions;
+mod produce;
+mod produce_answer;
+pub(crate) mod producer_ids;
+mod push_telemetry;
+mod quorum;
+mod remove_raft_voter;
+mod rope;
+mod sasl;
+mod share_access;
+mod share_acknowledge;
+mod share_answer;
+pub(crate) mod share_end;
+mod share_fetch;
+mod share_group_describe;
+mod share_group_heartbeat;
+mod share_group_state;
+mod share_pick;
+mod share_read;
+pub(crate) mod share_session;
+mod streams_group_describe;
+mod streams_group_heartbeat;
+mod streams_group_topology_description_update;
+mod sync_group;
+pub(crate) mod throttle;
+pub(crate) mod time_slice;
+pub mod transactions;
+mod txn_offset_commit;
+mod unregister_broker;
+mod unregister_controller;
+mod update_features;
+mod update_raft_voter;
+pub(crate) mod verification;
+mod vote;
+mod write_txn_markers;
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::{Bytes, BytesMut};
+use tokio::time::Instant;
+
+use crate::metrics::ApiSlot;
+use crate::quota::Kind;
+use crate::wire::api_key::ApiKey;
+use crate::wire::codec::{DecodeError, EncodeError, Reader, Writer};
+use crate::wire::header::{RequestHeader, ResponseHeader};
+use crate::wire::message::{Message, Request};
+use answer::{Answer, Outgoing};
+use context::{Call, Context, Head, ListenerKind, Session};
+use measured::Measured;
+use throttle::Meter;
+
+/// The reason why a frame cannot be answered. The connection is closed, as in Kafka.
+#[derive(Debug)]
+pub enum Refusal {
+    /// The API is unknown, or not served on this listener, or not in this version.
+    Unsupported {
+        /// The API key in the frame.
+        api_key: i16,
+        /// The version in the frame.
+        version: i16,
+    },
+    /// The bytes cannot be decoded as this request.
+    Malformed(DecodeError),
+    /// The values make no sense. The text is Kafka's.
+    Nonsense(&'static str),
+}
+
+impl std::fmt::Display for Refusal {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Unsupported { api_key, version } => {
+                write!(f, "API {api_key} version {version} is not served here")
+            }
+            Self::Malformed(error) => write!(f, "the bytes are no such request: {error}"),
+            Self::Nonsense(why) => f.write_str(why),
+        }
+    }
+}
+
+impl From<DecodeError> for Refusal {
+    fn from(error: DecodeError) -> Self {
+        Self::Malformed(error)
+    }
+}
+
+/// The memory limit for the elements of a request's arrays: a million of the largest. Records do not count.
+const ARRAYS_BYTES_MAX: usize = 64 << 20;
+
+/// Whether the frame that begins with these bytes may be started before earlier requests are answered.
+///
+/// Only Produce may. Its effects are ordered by the partitions' inboxes, not by the answers, and a producer with five
+/// requests in flight would otherwise wait for one disk write after the other.
+pub fn is_pipelined(frame: &[u8]) -> bool {
+    frame.starts_with(&(ApiKey::Produce as i16).to_be_bytes())
+}
+
+/// Whether the request may wait for long: for records, or for other members of a group. Its frame is then released
+/// while it waits, and the handler keeps copies of the parts it needs.
+pub fn is_long_poll(session: &Session, frame: &[u8]) -> bool {
+    const LONG: [ApiKey; 4] =
+        [ApiKey::Fetch, ApiKey::JoinGroup, ApiKey::SyncGroup, ApiKey::ShareFetch];
+    session.kind == ListenerKind::Broker
+        && LONG.iter().any(|key| frame.starts_with(&(*key as i16).to_be_bytes()))
+}
+
+/// Starts the request in `frame`, which arrived at `began`.
+pub fn dispatch(
+    context: &Arc<Context>,
+    session: &Arc<Session>,
+    frame: Bytes,
+    began: Instant,
+) -> Result<Measured, Refusal> {
+    if session.authentication.expects_message() {
+        return sasl::bare(context, session, frame, began);
+    }
+    // All header versions begin with these four bytes, and they determine the version of the header.
+    let Some(&[k0, k1, v0, v1]) = frame.first_chunk::<4>() else {
+        return Err(Refusal::Malformed(DecodeError::Truncated));
+    };
+    let (api_key, version) = (i16::from_be_bytes([k0, k1]), i16::from_be_bytes([v0, v1]));
+    let row = ApiKey::from_code(api_key).and_then(|key| table::find(key, session.kind));
+    let Some(row) = row else { return Err(Refusal::Unsupported { api_key, version }) };
+    if !session.authentication.admits(row.key, began) {
+        return Err(Refusal::Nonsense(
+            "a request without a login, or after the end of its session",
+        ));
+    }
+    // ApiVersions is answered in any version, or a newer client could not connect. Its header may be newer than version
+    // 1, but begins in the same way, and the rest is not read.
+    let supported = row.key.versions().contains(&version);
+    if !supported && row.key != ApiKey::ApiVersions {
+        return Err(Refusal::Unsupported { api_key, version });
+    }
+    let mut reader = Reader::within(frame, ARRAYS_BYTES_MAX);
+    let header_version = if supported { row.key.request_header_version(version) } else { 1 };
+    let known_as = |client_id: &[u8]| session.known_as(client_id);
+    let (correlation_id, client_id) = RequestHeader::open(&mut reader, header_version, known_as)?;
+    #[cfg(debug_assertions)]
+    crate::faults::pass("request", client_id.as_deref().unwrap_or_default());
+    // Measuring reads the clock for each poll, so it is done only if there is a quota on request time.
+    let meter = context.quotas.enabled(Kind::Request).then(Arc::<Meter>::default);
+    #[cfg(feature = "otel")]
+    let asked = crate::traces::begin(|| crate::traces::Asked {
+        api: row.key.name(),
+        version,
+        client_id: client_id.clone(),
+        principal: session.authentication.principal().clone(),
+        peer: session.peer.ip(),
+    });
+    let call = Call {
+        context: context.clone(),
+        session: session.clone(),
+        version,
+        correlation_id,
+        client_id,
+        meter: meter.clone(),
+    };
+    let answer = (row.serve)(call, reader)?;
+    // A fetch says so itself, on a listener for brokers.
+    let by_follower = session.is_controllers() || session.by_follower.load(Ordering::Relaxed);
+    let slot = ApiSlot::new(api_key, row.key.name(), by_follower);
+    context.metrics.requests.request(slot, version);
+    if let Some(meter) = &meter {
+        meter.leave();
+    }
+    let measured = Measured::new(answer, slot, began, meter);
+    #[cfg(feature = "otel")]
+    let measured = measured.traced(asked);
+    Ok(measured)
+}
+
+/// Encodes a response as a frame, with its length in front.
+pub(crate) fn frame<R: Request>(head: Head, response: &R::Response) -> Answer {
+    framed::<R>(head, encode::<R>(head, response))
+}
+
+/// The frame of a response to an `R`; the connection is closed if it could not be encoded.
+pub(crate) fn framed<R: Request>(
+    head: Head,
+    written: Result<impl Into<Outgoing>, EncodeError>,
+) -> Answer {
+    match written {
+        Ok(outgoing) => Answer::Frame(outgoing.into()),
+        Err(error) => {
+            // The response does not fit its own version. That is a bug here, and the client must not wait for it.
+            tracing::error!(api = R::NAME, version = head.version, %error, "response cannot be encoded");
+            Answer::Close
+        }
+    }
+}
+
+fn encode<R: Request>(head: Head, response: &R::Response) -> Result<Outgoing, EncodeError> {
+    let mut writer = begin_frame::<R>(head)?;
+    response.encode(&mut writer, head.version)?;
+    let errors = writer.take_errors();
+    Ok(Outgoing { errors, ..Outgoing::from(end_frame(writer.into_buffer(), 0)) })
+}
+
+/// Begins a frame: room for the length, and the response header.
+pub(crate) fn begin_frame<R: Request>(head: Head) -> Result<Writer, EncodeError> {
+    let mut writer = Writer::with_capacity(256);
+    writer.put(&[0; 4]);
+    let header = ResponseHeader { correlation_id: head.correlation_id, ..Default::default() };
+    header.encode(&mut writer, R::KEY.response_header_version(head.version))?;
+    Ok(writer)
+}
+
+/// Writes the length of `frame`, plus `more_bytes` that follow in other pieces, in front.
+pub(crate) fn end_frame(mut frame: BytesMut, more_bytes: usize) -> BytesMut {
+    let length = (frame.len() - 4 + more_bytes) as u32;
+    frame[..4].copy_from_slice(&length.to_be_bytes());
+    frame
+}

@@ -1,0 +1,53 @@
+//! Gives out producer ids, from blocks that the controller assigns to this node (KIP-730).
+//!
+//! The lock is held while the controller is asked, so that all callers wait for the same block. Kafka's
+//! RPCProducerIdManager fetches the next block early, and answers COORDINATOR_LOAD_IN_PROGRESS if it is late; here that
+//! error means that the controller gives no ids. The rest of a block is lost when the node stops.
+
+use tokio::sync::Mutex;
+
+use super::context::Context;
+use crate::error::ErrorCode;
+use crate::wire::messages::allocate_producer_ids::AllocateProducerIdsRequest;
+
+/// The time limit for the controller.
+const ALLOCATE_TIMEOUT_MS: i64 = 30_000;
+
+/// The current block.
+#[derive(Debug, Default)]
+pub struct ProducerIds(Mutex<std::ops::Range<i64>>);
+
+impl ProducerIds {
+    /// A producer id that no other producer of the cluster has.
+    pub(crate) async fn next(&self, context: &Context) -> Result<i64, ErrorCode> {
+        let mut block = self.0.lock().await;
+        if block.is_empty() {
+            *block = allocate(context).await?;
+        }
+        block.next().ok_or(ErrorCode::CoordinatorLoadInProgress)
+    }
+}
+
+async fn allocate(context: &Context) -> Result<std::ops::Range<i64>, ErrorCode> {
+    let broker_epoch =
+        context.image().cluster.broker(context.node_id).map_or(-1, |broker| broker.epoch);
+    let request = AllocateProducerIdsRequest {
+        broker_id: context.node_id,
+        broker_epoch,
+        ..Default::default()
+    };
+    let asked =
+        context.controller.send_with(request, context.own_request(0, ALLOCATE_TIMEOUT_MS)).await;
+    // Whatever is wrong with the controller, the producer should retry.
+    let response = asked.map_err(|_| ErrorCode::CoordinatorLoadInProgress)?;
+    match ErrorCode::from_code(response.error_code) {
+        Some(ErrorCode::None) => {
+            let start = response.producer_id_start;
+            Ok(start..start + i64::from(response.producer_id_len))
+        }
+        code => {
+            tracing::warn!(?code, "the controller gives no producer ids");
+            Err(ErrorCode::CoordinatorLoadInProgress)
+        }
+    }
+}

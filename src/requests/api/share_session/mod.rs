@@ -1,0 +1,342 @@
+//! Share sessions (KIP-932): the node remembers the partitions that a member of a share group reads, so that each
+//! request only names changes.
+//!
+//! Pure: a request becomes a [`Plan`], and after its partitions are read, the session says which of them the response
+//! must include.
+//!
+//! A member has one session on each broker, under its own name. The epoch counts the requests of the session:
+//!
+//! ```text
+//! epoch   ShareFetch                                       ShareAcknowledge
+//! 0       starts a new session, in the place of an old one refused
+//! n       the next request of the session                  the next request of the session
+//! −1      the last request: only acknowledgements          the last request
+//! ```
+//!
+//! A session ends with its last request, or with the connection that started it. Whoever ends it releases the records
+//! that the member still holds.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use crate::error::ErrorCode;
+use crate::types::TopicIdPartition;
+
+/// The epoch of a request that starts a session.
+const INITIAL_EPOCH: i32 = 0;
+/// The epoch of the last request of a session.
+const FINAL_EPOCH: i32 = -1;
+
+/// The limit for the partitions of all sessions. Clients can name partitions that do not exist.
+const PARTITIONS_MAX: usize = 1 << 20;
+
+/// A member of a share group. Its session has the same name.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Member {
+    /// The share group.
+    pub(crate) group: String,
+    /// The id that the member has given itself.
+    pub(crate) id: String,
+}
+
+/// How one ShareFetch is served.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Plan {
+    /// The partitions to read, in this order.
+    pub(crate) partitions: Vec<TopicIdPartition>,
+    kind: Kind,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    /// The response includes every partition.
+    First,
+    /// The response includes the partitions that have something to tell.
+    Next {
+        /// The session's epoch if no later request has arrived.
+        next_epoch: i32,
+    },
+    /// The session ends with the response.
+    Last,
+}
+
+impl Plan {
+    /// Whether the session ends with this request.
+    pub(crate) const fn is_last(&self) -> bool {
+        matches!(self.kind, Kind::Last)
+    }
+}
+
+/// The result of reading one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Outcome {
+    Nothing,
+    Records,
+    Error,
+}
+
+#[derive(Debug)]
+struct Known {
+    id: TopicIdPartition,
+    /// Whether the next response includes it in any case: it is new, or its last response had an error.
+    is_due: bool,
+}
+
+#[derive(Debug)]
+struct Session {
+    /// The epoch of the next request.
+    epoch: i32,
+    /// In reading order. Partitions that had records go to the end, so that none starves.
+    partitions: Vec<Known>,
+    /// The connection that has started the session.
+    connection: usize,
+}
+
+/// The numbers of sessions, for the metrics.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SessionCounts {
+    pub sessions: usize,
+    /// The partitions of all sessions.
+    pub partitions: usize,
+    /// Sessions that have ended with their connection so far.
+    pub evictions: u64,
+}
+
+/// All share sessions of a node.
+#[derive(Debug, Default)]
+pub struct ShareSessions {
+    sessions: HashMap<Member, Session>,
+    /// The members whose sessions a connection has started. A connection is known by the address of its mark.
+    connections: HashMap<usize, Vec<Member>>,
+    partitions: usize,
+    evictions: u64,
+}
+
+/// Identifies a connection as long as it exists.
+fn address(connection: &Arc<()>) -> usize {
+    Arc::as_ptr(connection).addr()
+}
+
+impl ShareSessions {
+    pub fn counts(&self) -> SessionCounts {
+        SessionCounts {
+            sessions: self.sessions.len(),
+            partitions: self.partitions,
+            evictions: self.evictions,
+        }
+    }
+
+    /// Turns a ShareFetch into a plan. `sessions_max` is `group.share.max.share.sessions`.
+    ///
+    /// # Errors
+    /// `SHARE_SESSION_NOT_FOUND`, `INVALID_SHARE_SESSION_EPOCH`, `SHARE_SESSION_LIMIT_REACHED`; `INVALID_REQUEST` for
+    /// acknowledgements in a first request.
+    pub(crate) fn fetch(
+        &mut self,
+        member: &Member,
+        request: Request,
+        connection: &Arc<()>,
+        sessions_max: usize,
+    ) -> Result<Plan, ErrorCode> {
+        match request.epoch {
+            FINAL_EPOCH if self.sessions.contains_key(member) => {
+                Ok(Plan { partitions: Vec::new(), kind: Kind::Last })
+            }
+            FINAL_EPOCH => Err(ErrorCode::ShareSessionNotFound),
+            INITIAL_EPOCH if request.has_acknowledgements => Err(ErrorCode::InvalidRequest),
+            INITIAL_EPOCH => self.start(member, request.named, connection, sessions_max),
+            epoch => self.go_on(member, epoch, request),
+        }
+    }
+
+    fn start(
+        &mut self,
+        member: &Member,
+        named: Vec<TopicIdPartition>,
+        connection: &Arc<()>,
+        sessions_max: usize,
+    ) -> Result<Plan, ErrorCode> {
+        self.end(member);
+        let partitions = distinct(named);
+        let is_full = self.sessions.len() >= sessions_max;
+        if is_full || self.partitions + partitions.len() > PARTITIONS_MAX {
+            return Err(ErrorCode::ShareSessionLimitReached);
+        }
+        let known = partitions.iter().map(|id| Known { id: *id, is_due: false }).collect();
+        let (epoch, connection) = (next_epoch(INITIAL_EPOCH), address(connection));
+        self.partitions += partitions.len();
+        self.connections.entry(connection).or_default().push(member.clone());
+        self.sessions.insert(member.clone(), Session { epoch, partitions: known, connection });
+        Ok(Plan { partitions, kind: Kind::First })
+    }
+
+    fn go_on(&mut self, member: &Member, epoch: i32, request: Request) -> Result<Plan, ErrorCode> {
+        let session = self.sessions.get_mut(member).ok_or(ErrorCode::ShareSessionNotFound)?;
+        if session.epoch != epoch {
+            return Err(ErrorCode::InvalidShareSessionEpoch);
+        }
+        let before = session.partitions.len();
+        session.change(request.named, &request.forgotten);
+        let after = session.partitions.len();
+        let rest = self.partitions - before;
+        if after > before && rest + after > PARTITIONS_MAX {
+            session.partitions.truncate(before);
+            return Err(ErrorCode::ShareSessionLimitReached);
+        }
+        self.partitions = rest + after;
+        session.epoch = next_epoch(epoch);
+        let mut partitions: Vec<_> = session.partitions.iter().map(|known| known.id).collect();
+        if !partitions.is_empty() {
+            // As in Kafka, each request begins with another partition.
+            let first = epoch.unsigned_abs() as usize % partitions.len();
+            partitions.rotate_left(first);
+        }
+        Ok(Plan { partitions, kind: Kind::Next { next_epoch: session.epoch } })
+    }
+
+    /// Counts a ShareAcknowledge.
+    ///
+    /// # Errors
+    /// `SHARE_SESSION_NOT_FOUND`, `INVALID_SHARE_SESSION_EPOCH`.
+    pub(crate) fn acknowledge(&mut self, member: &Member, epoch: i32) -> Result<(), ErrorCode> {
+        if epoch == INITIAL_EPOCH {
+            return Err(ErrorCode::InvalidShareSessionEpoch);
+        }
+        let session = self.sessions.get_mut(member).ok_or(ErrorCode::ShareSessionNotFound)?;
+        if epoch == FINAL_EPOCH {
+            return Ok(());
+        }
+        if session.epoch != epoch {
+            return Err(ErrorCode::InvalidShareSessionEpoch);
+        }
+        session.epoch = next_epoch(epoch);
+        Ok(())
+    }
+
+    /// Whether a response would still reach the member: its session has not ended, and no later request has come.
+    pub(crate) fn is_awaited(&self, member: &Member, plan: &Plan, connection: &Arc<()>) -> bool {
+        let session = self.sessions.get(member);
+        match plan.kind {
+            Kind::First => session.is_some_and(|session| {
+                session.epoch == next_epoch(INITIAL_EPOCH)
+                    && session.connection == address(connection)
+            }),
+            Kind::Next { next_epoch } => session.is_some_and(|session| session.epoch == next_epoch),
+            Kind::Last => true,
+        }
+    }
+
+    /// Which partitions of the plan the response includes. `outcomes` are in the plan's order.
+    ///
+    /// # Errors
+    /// `INVALID_SHARE_SESSION_EPOCH` if another request has changed the session in the meantime.
+    pub(crate) fn finish(
+        &mut self,
+        member: &Member,
+        plan: &Plan,
+        outcomes: &[Outcome],
+    ) -> Result<Vec<bool>, ErrorCode> {
+        let Kind::Next { next_epoch } = plan.kind else { return Ok(vec![true; outcomes.len()]) };
+        let session = self.sessions.get_mut(member).ok_or(ErrorCode::ShareSessionNotFound)?;
+        if session.epoch != next_epoch {
+            return Err(ErrorCode::InvalidShareSessionEpoch);
+        }
+        Ok(session.update(&plan.partitions, outcomes))
+    }
+
+    /// Ends a member's session. Returns its partitions; none if there is no session.
+    pub(crate) fn end(&mut self, member: &Member) -> Option<Vec<TopicIdPartition>> {
+        let session = self.sessions.remove(member)?;
+        self.partitions -= session.partitions.len();
+        if let Some(members) = self.connections.get_mut(&session.connection) {
+            members.retain(|known| known != member);
+            if members.is_empty() {
+                self.connections.remove(&session.connection);
+            }
+        }
+        Some(session.partitions.iter().map(|known| known.id).collect())
+    }
+
+    /// Ends the sessions that a closed connection has started, and returns them with their partitions.
+    pub(crate) fn disconnected(
+        &mut self,
+        connection: &Arc<()>,
+    ) -> Vec<(Member, Vec<TopicIdPartition>)> {
+        let members = self.connections.remove(&address(connection)).unwrap_or_default();
+        self.evictions += members.len() as u64;
+        let end = |member: Member| {
+            let partitions = self.end(&member)?;
+            Some((member, partitions))
+        };
+        members.into_iter().filter_map(end).collect()
+    }
+
+    /// Whether a member of the group has a session here.
+    pub(crate) fn has_group(&self, group: &str) -> bool {
+        self.sessions.keys().any(|member| member.group == group)
+    }
+}
+
+/// The session fields of one ShareFetch.
+#[derive(Debug, Default)]
+pub(crate) struct Request {
+    pub(crate) epoch: i32,
+    /// The partitions to read from now on.
+    pub(crate) named: Vec<TopicIdPartition>,
+    /// The partitions to read no longer.
+    pub(crate) forgotten: Vec<TopicIdPartition>,
+    pub(crate) has_acknowledgements: bool,
+}
+
+impl Session {
+    fn change(&mut self, named: Vec<TopicIdPartition>, forgotten: &[TopicIdPartition]) {
+        // The usual case: a request without changes.
+        if named.is_empty() && forgotten.is_empty() {
+            return;
+        }
+        let mut known: HashSet<_> = self.partitions.iter().map(|known| known.id).collect();
+        let added = named.into_iter().filter(|id| known.insert(*id));
+        self.partitions.extend(added.map(|id| Known { id, is_due: true }));
+        if !forgotten.is_empty() {
+            let forgotten: HashSet<_> = forgotten.iter().collect();
+            self.partitions.retain(|known| !forgotten.contains(&known.id));
+        }
+    }
+
+    fn update(&mut self, order: &[TopicIdPartition], outcomes: &[Outcome]) -> Vec<bool> {
+        debug_assert_eq!(self.partitions.len(), order.len(), "a plan that is not of this epoch");
+        let places: HashMap<_, _> =
+            order.iter().enumerate().map(|(place, id)| (*id, place)).collect();
+        let mut included = vec![false; order.len()];
+        let partitions = std::mem::take(&mut self.partitions);
+        let (mut empty, mut full) = (Vec::with_capacity(partitions.len()), Vec::new());
+        for mut known in partitions {
+            let place = places.get(&known.id).copied();
+            let outcome = place.and_then(|place| outcomes.get(place)).copied();
+            let outcome = outcome.unwrap_or(Outcome::Nothing);
+            if let Some(included) = place.and_then(|place| included.get_mut(place)) {
+                *included = known.is_due || outcome != Outcome::Nothing;
+            }
+            known.is_due = outcome == Outcome::Error;
+            if outcome == Outcome::Records { full.push(known) } else { empty.push(known) }
+        }
+        empty.append(&mut full);
+        self.partitions = empty;
+        included
+    }
+}
+
+/// Each partition once, in its first place.
+fn distinct(mut named: Vec<TopicIdPartition>) -> Vec<TopicIdPartition> {
+    let mut known = HashSet::with_capacity(named.len());
+    named.retain(|id| known.insert(*id));
+    named
+}
+
+/// Never 0, the epoch of a new session.
+const fn next_epoch(epoch: i32) -> i32 {
+    if epoch == i32::MAX { 1 } else { epoch + 1 }
+}

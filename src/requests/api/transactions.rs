@@ -1,0 +1,89 @@
+//! The common part of the transaction APIs: requests to shards, markers for partition leaders, and producer ids.
+//! Decides nothing.
+//!
+//! A shard never waits for another node, so it cannot fetch a producer id. It replies `NeedsProducerId`, and gets the
+//! same request again with an id. An unused id is lost, which does not matter: there are 2⁶³.
+//!
+//! Better than Kafka on purpose: before a coordinator turns a producer away, it makes sure that it still is one. If it
+//! is cut off from the cluster, the producer may have gone on with its successor.
+
+use super::context::{Call, Context};
+use super::write_txn_markers;
+use crate::coordinator::together::together;
+use crate::error::ErrorCode;
+use crate::transaction::request::{TransactionReply, TransactionRequest};
+use crate::types::{NodeId, TRANSACTION_TOPIC};
+use crate::wire::messages::write_txn_markers::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
+
+/// Sends a request to the shard of `transactional_id`, with a new producer id if the shard needs one.
+pub(crate) async fn ask(
+    call: &Call,
+    transactional_id: &str,
+    request: impl Fn(Option<i64>) -> TransactionRequest,
+) -> Result<TransactionReply, ErrorCode> {
+    // One round for a new transactional id, and more if another request has used up the epochs.
+    const ROUNDS: usize = 3;
+    let mut fresh_id = None;
+    for _ in 0..ROUNDS {
+        match ask_here(&call.context, transactional_id, request(fresh_id)).await? {
+            TransactionReply::NeedsProducerId => {
+                fresh_id = Some(fresh_producer_id(&call.context).await?);
+            }
+            TransactionReply::Refused(code) => return Err(code),
+            reply => return Ok(reply),
+        }
+    }
+    Err(ErrorCode::ConcurrentTransactions)
+}
+
+/// Sends a request to the shard of `transactional_id` on this node.
+///
+/// # Errors
+/// Those of the shard, and `NOT_COORDINATOR` if it would turn a producer away and this node may lead no longer.
+pub(super) async fn ask_here(
+    context: &Context,
+    transactional_id: &str,
+    request: TransactionRequest,
+) -> Result<TransactionReply, ErrorCode> {
+    let reply = context.transactions.ask(transactional_id, request).await?;
+    let partition = context.transactions.partition_for(transactional_id);
+    if reply.turns_away() && !context.still_coordinates(TRANSACTION_TOPIC, partition).await {
+        return Err(ErrorCode::NotCoordinator);
+    }
+    Ok(reply)
+}
+
+/// The error for a fenced producer in older versions of an API (KIP-588).
+pub(crate) fn fenced_before(first: i16, version: i16, code: ErrorCode) -> ErrorCode {
+    match code {
+        ErrorCode::ProducerFenced if version < first => ErrorCode::InvalidProducerEpoch,
+        code => code,
+    }
+}
+
+/// Lets the broker `leader` write markers.
+///
+/// # Errors
+/// An error to retry after: the leader could not be reached.
+pub async fn send_markers(
+    context: &Context,
+    leader: NodeId,
+    request: WriteTxnMarkersRequest,
+) -> Result<WriteTxnMarkersResponse, ErrorCode> {
+    if leader == context.node_id {
+        return Ok(write_txn_markers::write(context, request).await);
+    }
+    let markers = request.markers.into_iter();
+    let sent = together(markers.map(|marker| context.markers.ask(leader, marker))).await;
+    // All markers fail if the leader does not answer. The caller repeats those without a result.
+    let markers = sent.into_iter().filter_map(Result::transpose).collect::<Result<_, _>>()?;
+    Ok(WriteTxnMarkersResponse { markers, ..Default::default() })
+}
+
+/// A producer id that no other producer of the cluster has.
+///
+/// # Errors
+/// An error to retry after: the controller gives no ids.
+pub async fn fresh_producer_id(context: &Context) -> Result<i64, ErrorCode> {
+    context.producer_ids.next(context).await
+}

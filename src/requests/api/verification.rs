@@ -1,0 +1,326 @@
+//! Asks a transaction's coordinator to add a partition, or whether it was added (KIP-890), before the first batch of a
+//! transaction is appended to the partition.
+//!
+//! Otherwise a delayed batch could open a transaction after the coordinator has ended it. It would never end, and
+//! `read_committed` consumers would be stuck. So the first batch of a transaction in each partition waits for the
+//! coordinator:
+//!
+//! ```text
+//! batch ─► is the producer in a transaction in this partition? ── yes ─► appended
+//!                │ no
+//!                ▼
+//!          keep a guard ─► coordinator: was it added (v0–11)? add it (v12) ─► yes: appended under the guard
+//!                │                                                       └─► no: refused, see `client_error`
+//!                └─ a marker that arrives first removes the guard: the batch is refused
+//! ```
+//!
+//! ```text
+//! request               not in the transaction     not decided yet (CONCURRENT_TRANSACTIONS)
+//! Produce v0–10         INVALID_TXN_STATE          waits a little, then NOT_ENOUGH_REPLICAS, and the client retries
+//! Produce v11           TRANSACTION_ABORTABLE      the same
+//! Produce v12–          is added now               waits a little, then CONCURRENT_TRANSACTIONS
+//! ```
+//!
+//! If metadata arrive late, a former coordinator may be asked, and agree to a transaction that its successor has ended.
+//! With a raised epoch the partition refuses the batch. Before version 12 the epoch stays the same, and the last marker
+//! tells: it has the epoch of the coordinator that sent it.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::context::Context;
+use super::transactions::ask_here;
+use crate::coordinator::broker_batches::BatchItem;
+use crate::error::{ApiError, ErrorCode};
+use crate::log::producers::Beginning;
+use crate::metadata::topics::PartitionRegistration;
+use crate::transaction::request::{Producer, TransactionReply, TransactionRequest};
+use crate::types::{LeaderEpoch, NONE, NodeId, TRANSACTION_TOPIC, TopicPartition};
+use crate::wire::messages::add_partitions_to_txn::{
+    AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AddPartitionsToTxnTopic,
+    AddPartitionsToTxnTransaction,
+};
+
+/// The features of the client, by the version of its request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Supports {
+    /// Only the old errors.
+    OldErrors,
+    /// TRANSACTION_ABORTABLE.
+    Abortable,
+    /// The broker adds partitions, and epochs rise with every transaction.
+    AddPartition,
+}
+
+impl Supports {
+    /// Of a Produce request.
+    pub(crate) const fn in_produce(version: i16) -> Self {
+        match version {
+            12.. => Self::AddPartition,
+            11 => Self::Abortable,
+            _ => Self::OldErrors,
+        }
+    }
+
+    /// Of a TxnOffsetCommit request.
+    pub(crate) const fn in_txn_offset_commit(version: i16) -> Self {
+        match version {
+            5.. => Self::AddPartition,
+            4 => Self::Abortable,
+            _ => Self::OldErrors,
+        }
+    }
+
+    pub(crate) const fn add_partition(self) -> bool {
+        matches!(self, Self::AddPartition)
+    }
+}
+
+/// Adds the partition to the new transaction, or verifies that it was added. `ended_by` is the epoch of the coordinator
+/// that has ended the producer's last transaction in this partition.
+pub(crate) async fn add_or_verify(
+    context: &Context,
+    transactional_id: &str,
+    beginning: &Beginning,
+    partition: TopicPartition,
+    supports: Supports,
+    ended_by: LeaderEpoch,
+) -> Result<(), ErrorCode> {
+    let began = Instant::now();
+    let (node, epoch) = coordinator(context, transactional_id);
+    let code = if !supports.add_partition() && ended_by > epoch {
+        // This node does not know the present coordinator yet.
+        ErrorCode::CoordinatorNotAvailable
+    } else {
+        ask(context, node, transactional_id, beginning, partition, supports).await
+    };
+    let took_us = u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX);
+    context.metrics.transactions.verified(took_us, code == ErrorCode::None);
+    match code {
+        ErrorCode::None => Ok(()),
+        // The partition's leader knows epochs and no transactional ids, so this is its error for a fenced producer.
+        ErrorCode::ProducerFenced => Err(ErrorCode::InvalidProducerEpoch),
+        ErrorCode::TransactionAbortable if supports == Supports::OldErrors => {
+            Err(ErrorCode::InvalidTxnState)
+        }
+        code => Err(code),
+    }
+}
+
+/// The coordinator of a transactional id in this node's metadata, and its epoch.
+fn coordinator(context: &Context, transactional_id: &str) -> (Option<NodeId>, LeaderEpoch) {
+    let image = context.image();
+    let shard = context.transactions.partition_for(transactional_id);
+    let known = shard.and_then(|shard| image.topics.partition(TRANSACTION_TOPIC, shard));
+    let epoch = known.map_or(NONE, |known| known.leader_epoch);
+    (known.and_then(PartitionRegistration::leader), epoch)
+}
+
+/// Asks the coordinator, on this node or another.
+async fn ask(
+    context: &Context,
+    coordinator: Option<NodeId>,
+    transactional_id: &str,
+    beginning: &Beginning,
+    partition: TopicPartition,
+    supports: Supports,
+) -> ErrorCode {
+    // An old client has sent AddPartitionsToTxn before, so its batches must not add partitions.
+    let verify_only = !supports.add_partition();
+    if let Some(leader) = coordinator.filter(|leader| *leader != context.node_id) {
+        let asked = PartitionOfTransaction {
+            transactional_id: transactional_id.to_owned(),
+            producer: (beginning.producer_id, beginning.producer_epoch),
+            verify_only,
+            partition,
+        };
+        return match context.verifications.ask(leader, asked).await {
+            Ok(code) => code,
+            // The coordinator may return in a moment, or another may take over.
+            Err(ErrorCode::BrokerNotAvailable) => ErrorCode::CoordinatorNotAvailable,
+            Err(code) => code,
+        };
+    }
+    let request = TransactionRequest::AddPartitions {
+        transactional_id: transactional_id.to_owned(),
+        producer_id: beginning.producer_id,
+        producer_epoch: beginning.producer_epoch,
+        partitions: vec![partition],
+        verify_only,
+        client_version: if verify_only { 0 } else { 2 },
+    };
+    match ask_here(context, transactional_id, request).await {
+        Ok(TransactionReply::AddPartitions(results)) => {
+            results.first().map_or(ErrorCode::UnknownServerError, |(_, code)| *code)
+        }
+        Ok(reply) => reply.error(),
+        Err(code) => code,
+    }
+}
+
+/// A partition that a transaction contains or shall contain, for a coordinator on another broker.
+pub struct PartitionOfTransaction {
+    transactional_id: String,
+    producer: Producer,
+    verify_only: bool,
+    partition: TopicPartition,
+}
+
+impl PartitionOfTransaction {
+    fn is_of(&self, transaction: &AddPartitionsToTxnTransaction) -> bool {
+        self.transactional_id == transaction.transactional_id
+    }
+}
+
+impl BatchItem for PartitionOfTransaction {
+    type Request = AddPartitionsToTxnRequest;
+    type Result = ErrorCode;
+
+    /// A request has one entry for each transactional id, with one producer.
+    fn conflicts(&self, other: &Self) -> bool {
+        self.transactional_id == other.transactional_id
+            && (self.producer != other.producer || self.verify_only != other.verify_only)
+    }
+
+    fn request(items: &[&Self]) -> AddPartitionsToTxnRequest {
+        let mut transactions: Vec<AddPartitionsToTxnTransaction> = Vec::new();
+        for item in items {
+            let at = transactions.iter().position(|one| item.is_of(one)).unwrap_or_else(|| {
+                transactions.push(AddPartitionsToTxnTransaction {
+                    transactional_id: item.transactional_id.clone(),
+                    producer_id: item.producer.0,
+                    producer_epoch: item.producer.1,
+                    verify_only: item.verify_only,
+                    ..Default::default()
+                });
+                transactions.len() - 1
+            });
+            let topics = &mut transactions[at].topics;
+            let TopicPartition { topic, partition } = &item.partition;
+            match topics.iter_mut().find(|known| known.name == *topic) {
+                Some(known) if known.partitions.contains(partition) => {}
+                Some(known) => known.partitions.push(*partition),
+                None => topics.push(AddPartitionsToTxnTopic {
+                    name: topic.clone(),
+                    partitions: vec![*partition],
+                    ..Default::default()
+                }),
+            }
+        }
+        AddPartitionsToTxnRequest { transactions, ..Default::default() }
+    }
+
+    fn result(&self, response: &AddPartitionsToTxnResponse) -> ErrorCode {
+        let result = || {
+            let mut transactions = response.results_by_transaction.iter();
+            let transaction =
+                transactions.find(|one| one.transactional_id == self.transactional_id)?;
+            let mut topics = transaction.topic_results.iter();
+            let topic = topics.find(|topic| topic.name == self.partition.topic)?;
+            let mut partitions = topic.results_by_partition.iter();
+            let partition =
+                partitions.find(|one| one.partition_index == self.partition.partition)?;
+            Some(partition.partition_error_code)
+        };
+        let code = match response.error_code {
+            0 => result(),
+            code => Some(code),
+        };
+        match code.and_then(ErrorCode::from_code).unwrap_or(ErrorCode::UnknownServerError) {
+            // This broker lacks the permission, not its client.
+            ErrorCode::ClusterAuthorizationFailed => ErrorCode::InvalidTxnState,
+            code => code,
+        }
+    }
+}
+
+/// The same for a Produce request. It waits a little for the end of the previous transaction, whose markers are usually
+/// written within a millisecond or two. So the first attempts follow faster than configured.
+pub(crate) async fn add_or_verify_with_retries(
+    context: &Context,
+    transactional_id: &str,
+    beginning: &Beginning,
+    partition: TopicPartition,
+    supports: Supports,
+    ended_by: LeaderEpoch,
+) -> Result<(), ApiError> {
+    let config = context.config.load_full();
+    let longest_ms = config.add_partitions_to_txn_retry_backoff_ms().max(1).unsigned_abs();
+    let mut pause_ms = 1;
+    let limit_ms = config.add_partitions_to_txn_retry_backoff_max_ms();
+    let begun = context.clock.monotonic();
+    // The pauses start with 1 ms and double.
+    loop {
+        let partition = partition.clone();
+        let answer =
+            add_or_verify(context, transactional_id, beginning, partition, supports, ended_by)
+                .await;
+        let may_wait = context.clock.monotonic() - begun < i64::from(limit_ms);
+        match answer {
+            // The topic may be so new that the coordinator's metadata does not have it yet. Another partition of the
+            // same transaction then fails too.
+            Err(
+                ErrorCode::ConcurrentTransactions
+                | ErrorCode::UnknownTopicOrPartition
+                | ErrorCode::OperationNotAttempted,
+            ) if may_wait => {
+                tokio::time::sleep(Duration::from_millis(u64::from(pause_ms))).await;
+                pause_ms = longest_ms.min(pause_ms * 2);
+            }
+            answer => return answer.map_err(|code| client_error(code, supports)),
+        }
+    }
+}
+
+/// The message for the first batch of a transaction if its partition was not added.
+const NOT_ADDED: &str = "Partition was not added to the transaction";
+
+/// The error in the Produce response. Old clients retry after NOT_ENOUGH_REPLICAS without refreshing their metadata.
+fn client_error(code: ErrorCode, supports: Supports) -> ApiError {
+    let again = match code {
+        ErrorCode::InvalidTxnState => return ApiError::new(code, NOT_ADDED),
+        ErrorCode::NetworkException
+        | ErrorCode::CoordinatorLoadInProgress
+        | ErrorCode::CoordinatorNotAvailable
+        | ErrorCode::NotCoordinator
+        | ErrorCode::OperationNotAttempted => true,
+        ErrorCode::ConcurrentTransactions => !supports.add_partition(),
+        _ => false,
+    };
+    if !again {
+        return code.into();
+    }
+    let text = format!(
+        "Unable to verify the partition has been added to the transaction. Underlying error: {}",
+        code.name()
+    );
+    ApiError::new(ErrorCode::NotEnoughReplicas, text)
+}
+
+/// Whether the response includes the message of a failed append. As in Kafka, it does so after a failed verification.
+pub(crate) fn sends_message(error: &ApiError) -> bool {
+    match error.code {
+        ErrorCode::NotEnoughReplicas => true,
+        ErrorCode::InvalidTxnState => error.message.as_deref() == Some(NOT_ADDED),
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_producer_hears_nothing_of_the_rights_of_brokers() {
+        let asked = PartitionOfTransaction {
+            transactional_id: "t".to_owned(),
+            producer: (1, 0),
+            verify_only: false,
+            partition: TopicPartition::new("orders", 0),
+        };
+        let error_code = ErrorCode::ClusterAuthorizationFailed.code();
+        let refused = AddPartitionsToTxnResponse { error_code, ..Default::default() };
+        assert_eq!(asked.result(&refused), ErrorCode::InvalidTxnState);
+    }
+}

@@ -1,0 +1,377 @@
+//! Builds images from the committed metadata log, and publishes them to the node.
+//!
+//! Everything that is committed while an image is being published becomes one change of the next image. The partitions
+//! apply an image before it is published, so that a client that reads of a new leader can use it. Then the other
+//! subscribers learn of it, in a fixed order. A slow subscriber gets one image for all that it missed. The publisher
+//! also decides when a snapshot is due.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use actix::fut::{ActorFutureExt, wrap_future};
+use actix::{Actor, ActorContext, AsyncContext, Context, Handler, Message};
+use arc_swap::ArcSwap;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::broker::settings::{self, Reconfigured};
+use crate::broker::snapshots::SnapshotSchedule;
+use crate::broker::{in_sync_changes, report};
+use crate::clock::Clock;
+use crate::config::Config;
+use crate::error::Error;
+use crate::metadata::changes::Changes;
+use crate::metadata::loader::Loader;
+use crate::metadata::topics::LeaderRecoveryState;
+use crate::metadata::{Image, Provenance};
+use crate::metrics::Metrics;
+use crate::partition::table::PartitionTable;
+use crate::quota::Quotas;
+use crate::raft::events::{CommittedBatch, QuorumEvent};
+use crate::raft::handle::Quorum;
+use crate::supervision::{DeathWatch, Port, Refused, Stop};
+use crate::types::{Millis, Offset};
+use crate::wire::stored::metadata::MetadataRecord;
+
+/// The capacity of the mailbox.
+pub const MAILBOX: usize = 4096;
+/// The pause before a subscriber with a full mailbox is tried again.
+const RETRY_AFTER: Duration = Duration::from_millis(5);
+/// The longest wait for the partitions to apply an image: their manager may have just died.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A new image and its changes.
+#[derive(Clone, Debug)]
+pub struct Published {
+    /// The current metadata.
+    pub image: Arc<Image>,
+    /// The difference from the last image that this subscriber received; for the first one, from an empty image.
+    pub changes: Arc<Changes>,
+}
+
+impl Message for Published {
+    type Result = ();
+}
+
+/// The partitions of this node.
+#[derive(Clone, Debug)]
+pub struct Partitions {
+    /// Receives images for the partition manager.
+    pub port: Port<Published>,
+    /// Shows which image the partitions have applied.
+    pub table: Arc<PartitionTable>,
+}
+
+/// The publisher's configuration and its links to other parts.
+#[derive(Clone)]
+pub struct PublisherSpec {
+    /// The source of the committed log.
+    pub quorum: Quorum,
+    /// The published image, which all parts of the node read.
+    pub image: Arc<ArcSwap<Image>>,
+    /// The offset of the published image. Handlers wait here until a change can be read back.
+    pub shown: Arc<watch::Sender<Offset>>,
+    /// The node's configuration: dynamic settings take effect before the image that brings them is published.
+    pub config: Arc<ArcSwap<Config>>,
+    /// Called when dynamic settings change, for the parts that keep a copy of one.
+    pub reconfigured: Vec<Reconfigured>,
+    /// The client quotas, which each image updates.
+    pub quotas: Arc<Quotas>,
+    /// Counts elections, changes of in-sync sets, and errors.
+    pub metrics: Arc<Metrics>,
+    /// The partitions, which apply an image before it is published; none on a node without partitions.
+    pub partitions: Option<Partitions>,
+    /// The subscribers that learn of each image after it is published, in this order.
+    pub subscribers: Vec<Port<Published>>,
+    /// The name of this publisher's subscription to the quorum.
+    pub name: &'static str,
+    /// `metadata.log.max.record.bytes.between.snapshots`.
+    pub snapshot_bytes: i64,
+    /// `metadata.log.max.snapshot.interval.ms`.
+    pub snapshot_interval_ms: Millis,
+    /// The clock.
+    pub clock: Clock,
+}
+
+/// An image, and the changes that lead from it to the next.
+type Change = (Arc<Image>, Arc<Changes>);
+
+/// A receiver of images.
+struct Subscriber {
+    port: Port<Published>,
+    /// The last image that it received.
+    told: Option<Arc<Image>>,
+    behind: bool,
+}
+
+impl Subscriber {
+    const fn new(port: Port<Published>) -> Self {
+        Self { port, told: None, behind: false }
+    }
+
+    /// Sends the image if the subscriber has missed the last one; false if it must be tried again.
+    fn catch_up(&mut self, image: &Arc<Image>, latest: Option<&Change>) -> bool {
+        self.behind = self.behind && !self.send(image, latest);
+        !self.behind
+    }
+
+    /// Sends the image; false if it must be tried again. `latest` holds the changes since the image before.
+    fn send(&mut self, image: &Arc<Image>, latest: Option<&Change>) -> bool {
+        let changes = match (&self.told, latest) {
+            (Some(told), Some((before, changes))) if Arc::ptr_eq(told, before) => changes.clone(),
+            // The subscriber has missed images in between, so the two images are compared as a whole.
+            (Some(told), _) => Arc::new(Changes::between(told, image)),
+            (None, _) => Arc::new(Changes::between(&Image::default(), image)),
+        };
+        match self.port.try_send(Published { image: image.clone(), changes }) {
+            Ok(()) => {
+                self.told = Some(image.clone());
+                true
+            }
+            Err(Refused::Full(_)) => false,
+            Err(Refused::Down(_)) => {
+                // The successor of a subscriber that died knows no image.
+                self.told = None;
+                false
+            }
+        }
+    }
+}
+
+/// Whether a partition was given a leader that may lack records: such a leader must recover first.
+fn is_unclean_election(record: &MetadataRecord) -> bool {
+    let recovering = LeaderRecoveryState::Recovering.code();
+    matches!(record, MetadataRecord::PartitionChange(change) if change.leader_recovery_state == recovering)
+}
+
+/// The actor.
+pub struct Publisher {
+    spec: PublisherSpec,
+    /// The latest image, which may not be published yet.
+    latest: Arc<Image>,
+    /// The partitions, which apply an image before it is published.
+    partitions: Option<Subscriber>,
+    subscribers: Vec<Subscriber>,
+    loader: Loader,
+    provenance: Provenance,
+    /// Decides when the next snapshot is due.
+    schedule: SnapshotSchedule,
+    /// Whether a `Publish` message is on its way. It takes everything that is committed until then.
+    due: bool,
+    /// Whether a timer is set to try the subscribers with full mailboxes again.
+    tell_due: bool,
+    /// Whether the loaded state is older than the published image. The publisher then reads on, and publishes nothing
+    /// until it has caught up.
+    returning: bool,
+    watch: DeathWatch,
+}
+
+impl Publisher {
+    /// A publisher that has received no state.
+    pub fn new(spec: PublisherSpec, watch: DeathWatch) -> Self {
+        let subscriber = |port: &Port<Published>| Subscriber::new(port.clone());
+        let subscribers = spec.subscribers.iter().map(subscriber).collect();
+        let partitions = spec.partitions.as_ref().map(|partitions| subscriber(&partitions.port));
+        let now = spec.clock.monotonic();
+        let schedule = SnapshotSchedule::new(spec.snapshot_bytes, spec.snapshot_interval_ms, now);
+        Self {
+            latest: spec.image.load_full(),
+            spec,
+            partitions,
+            subscribers,
+            loader: Loader::default(),
+            provenance: Provenance::default(),
+            schedule,
+            due: false,
+            tell_due: false,
+            returning: false,
+            watch,
+        }
+    }
+
+    fn replay(&mut self, batch: &CommittedBatch) -> Result<(), Error> {
+        #[cfg(debug_assertions)]
+        for record in &batch.records {
+            if let MetadataRecord::Topic(topic) = record {
+                crate::faults::pass("replay", &topic.name);
+            }
+        }
+        batch.records.iter().try_for_each(|record| self.loader.replay(record))?;
+        let unclean = batch.records.iter().filter(|record| is_unclean_election(record)).count();
+        self.spec.metrics.unclean_elections.fetch_add(unclean as u64, Ordering::Relaxed);
+        self.provenance =
+            Provenance { offset: batch.last, epoch: batch.epoch, timestamp: batch.timestamp };
+        self.schedule.committed(batch.bytes as u64);
+        Ok(())
+    }
+
+    fn publish(&mut self, ctx: &mut Context<Self>) {
+        self.due = false;
+        match self.loader.take(self.provenance) {
+            Some((image, changes)) if !self.returning => {
+                report::tell(&image, &changes);
+                self.prepare(Arc::new(image), changes, ctx);
+            }
+            Some((image, _)) => self.return_to(image, ctx),
+            // Records that change nothing visible move the offset too.
+            None => self.announce(),
+        }
+    }
+
+    /// Starts from the quorum's state. After this actor or the quorum has died, that state may be older than the
+    /// published image. Publishing it would delete the partitions that were created since, with all their data.
+    fn load(&mut self, image: Arc<Image>, ctx: &mut Context<Self>) {
+        self.provenance = image.provenance;
+        self.loader.replace((*image).clone());
+        self.return_to(Arc::unwrap_or_clone(image), ctx);
+    }
+
+    /// Publishes an image if it is at least as new as the published one.
+    fn return_to(&mut self, image: Image, ctx: &mut Context<Self>) {
+        self.returning = image.provenance.offset < self.latest.provenance.offset;
+        if !self.returning {
+            let changes = Changes::between(&self.latest, &image);
+            self.prepare(Arc::new(image), changes, ctx);
+        }
+    }
+
+    /// Announces the offset of the published image.
+    fn announce(&self) {
+        let offset = self.provenance.offset;
+        self.spec
+            .shown
+            .send_if_modified(|shown| offset > std::mem::replace(shown, offset.max(*shown)));
+    }
+
+    /// Has the partitions apply the image, then publishes it. The mailbox waits meanwhile.
+    fn prepare(&mut self, image: Arc<Image>, changes: Changes, ctx: &mut Context<Self>) {
+        settings::put_into_effect(&self.spec.config, &image.configs, &self.spec.reconfigured);
+        if !changes.client_quotas.is_empty() {
+            self.spec.quotas.update(&image.client_quotas);
+        }
+        let before = std::mem::replace(&mut self.latest, image);
+        let node_id = self.spec.config.load().node_id();
+        let counts = in_sync_changes::count(&before, &self.latest, &changes, node_id);
+        let metrics = &self.spec.metrics;
+        metrics.replication.in_sync_changed(counts.shrinks, counts.expansions);
+        metrics.eligible_elections.fetch_add(counts.eligible, Ordering::Relaxed);
+        let change = (before, Arc::new(changes));
+        let everybody = self.partitions.iter_mut().chain(&mut self.subscribers);
+        everybody.for_each(|subscriber| subscriber.behind = true);
+        self.wait_for_partitions(change, Instant::now() + APPLY_TIMEOUT, ctx);
+    }
+
+    /// Waits until the partitions have applied the image, at most until `end`.
+    fn wait_for_partitions(&mut self, change: Change, end: Instant, ctx: &mut Context<Self>) {
+        let (Some(partitions), Some(spec)) = (&mut self.partitions, &self.spec.partitions) else {
+            return self.show(&change, ctx);
+        };
+        if !partitions.catch_up(&self.latest, Some(&change)) && Instant::now() < end {
+            // The partitions' manager is starting, for the first time or after a failure.
+            let soon = wrap_future::<_, Self>(tokio::time::sleep(RETRY_AFTER));
+            return ctx.wait(
+                soon.map(move |(), publisher, ctx| publisher.wait_for_partitions(change, end, ctx)),
+            );
+        }
+        let (table, offset) = (spec.table.clone(), self.latest.provenance.offset);
+        let following =
+            async move { tokio::time::timeout_at(end, table.until_applied(offset)).await.is_ok() };
+        ctx.wait(wrap_future::<_, Self>(following).map(move |in_time, publisher, ctx| {
+            if !in_time {
+                tracing::warn!(offset, "metadata are shown that the partitions do not follow yet");
+            }
+            publisher.show(&change, ctx);
+        }));
+    }
+
+    /// From here on every request sees the image. The subscribers learn of it afterwards.
+    fn show(&mut self, change: &Change, ctx: &mut Context<Self>) {
+        self.spec.image.store(self.latest.clone());
+        self.watch.detail(format!("offset {}", self.latest.provenance.offset));
+        if self.schedule.take(self.spec.clock.monotonic()) {
+            self.spec.quorum.offer_image(self.latest.clone());
+        }
+        self.send(Some(change), ctx);
+        self.announce();
+    }
+
+    fn send(&mut self, latest: Option<&Change>, ctx: &mut Context<Self>) {
+        let mut again = false;
+        for subscriber in self.partitions.iter_mut().chain(&mut self.subscribers) {
+            again |= !subscriber.catch_up(&self.latest, latest);
+        }
+        if again && !self.tell_due {
+            self.tell_due = true;
+            ctx.run_later(RETRY_AFTER, |publisher, ctx| {
+                publisher.tell_due = false;
+                publisher.send(None, ctx);
+            });
+        }
+    }
+}
+
+impl Actor for Publisher {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Self::Context) {
+        let address = ctx.address();
+        let port = Port::from_fn(move |event| {
+            address.try_send(event).map_err(|error| match error {
+                actix::dev::SendError::Full(event) => Refused::Full(event),
+                actix::dev::SendError::Closed(event) => Refused::Down(event),
+            })
+        });
+        self.spec.quorum.subscribe(self.spec.name, port);
+    }
+}
+
+impl Handler<QuorumEvent> for Publisher {
+    type Result = ();
+
+    fn handle(&mut self, event: QuorumEvent, ctx: &mut Self::Context) {
+        match event {
+            QuorumEvent::Loaded { image, log_bytes } => {
+                self.schedule.loaded(log_bytes);
+                self.load(image, ctx);
+            }
+            QuorumEvent::Committed(batch) => {
+                if let Err(error) = self.replay(&batch) {
+                    self.spec.metrics.metadata_errors.fetch_add(1, Ordering::Relaxed);
+                    tracing::error!(%error, offset = batch.first, "the metadata log cannot be replayed");
+                    self.watch.fail();
+                    return ctx.stop();
+                }
+                if !self.due {
+                    self.due = true;
+                    ctx.notify(Publish);
+                }
+            }
+            // The rest is for the active controller.
+            _ => {}
+        }
+    }
+}
+
+/// Publishes everything that was committed so far.
+struct Publish;
+
+impl Message for Publish {
+    type Result = ();
+}
+
+impl Handler<Publish> for Publisher {
+    type Result = ();
+
+    fn handle(&mut self, _: Publish, ctx: &mut Self::Context) {
+        self.publish(ctx);
+    }
+}
+
+impl Handler<Stop> for Publisher {
+    type Result = ();
+
+    fn handle(&mut self, _: Stop, ctx: &mut Self::Context) {
+        ctx.stop();
+    }
+}

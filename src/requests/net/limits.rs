@@ -1,0 +1,332 @@
+//! Limits the number of connections: in all, for each listener, and for each address. Only counts, and closes nothing.
+//!
+//! A listener calls `wait` before it accepts, so that connections beyond the limit stay in the socket's queue. Then it
+//! calls `admit`, because the address is known only now, and closes refused connections. So the limits for the node and
+//! for a listener delay clients, and the limit for an address refuses them, as in Kafka. A listener for nodes alone
+//! does not wait for clients to go.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use arc_swap::ArcSwap;
+use parking_lot::Mutex;
+
+use super::memory::RequestMemory;
+
+/// The pause before the next check if there is no room.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// The memory for the messages of all logins beyond what is free, in bytes.
+const LOGIN_BYTES_MAX: usize = 4 << 20;
+
+/// The limits for connections.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Bounds {
+    /// `max.connections`.
+    pub max: usize,
+    /// `max.connections.per.ip`.
+    pub per_ip: usize,
+    /// `max.connections.per.ip.overrides`.
+    pub per_ip_overrides: HashMap<IpAddr, usize>,
+    /// `max.connection.creation.rate`: new connections per second.
+    pub creation_rate: usize,
+    /// `listener.name.<listener>.max.connections` and `.max.connection.creation.rate`, by the listener's name in
+    /// capitals.
+    pub listeners: HashMap<String, ListenerBounds>,
+    /// `queued.max.request.bytes`; without it there is a default.
+    pub request_bytes: Option<usize>,
+}
+
+/// The limits of one listener.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ListenerBounds {
+    /// The number of connections.
+    pub max: usize,
+    /// New connections per second.
+    pub creation_rate: usize,
+    /// Whether nodes connect here, and clients at another listener. Then no other connections count here, nor their
+    /// rate, so that no number of clients keeps the nodes from each other; nor does the rate here count for clients.
+    pub is_for_nodes: bool,
+}
+
+impl ListenerBounds {
+    /// No limits.
+    pub const NONE: Self = Self { max: usize::MAX, creation_rate: usize::MAX, is_for_nodes: false };
+}
+
+/// The counters that all listeners of a node share.
+#[derive(Debug)]
+pub struct ConnectionLimits {
+    bounds: ArcSwap<Bounds>,
+    /// All connections. Outside the lock, because metrics read it.
+    count: AtomicUsize,
+    counts: Mutex<Counts>,
+    memory: Arc<RequestMemory>,
+    /// For peers that have not logged in, so that they cannot take it from others.
+    login_memory: Arc<RequestMemory>,
+}
+
+#[derive(Debug, Default)]
+struct Counts {
+    /// Addresses without connections are removed, so that the map does not grow for ever.
+    per_ip: HashMap<IpAddr, usize>,
+    per_listener: HashMap<Arc<str>, usize>,
+    totals: HashMap<Arc<str>, ListenerTotals>,
+    /// Recent connections, of the node and of each listener.
+    arrivals: Arrivals,
+    arrivals_per_listener: HashMap<Arc<str>, Arrivals>,
+}
+
+/// The totals of one listener.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ListenerTotals {
+    /// Connections that were accepted.
+    pub accepted: u64,
+    /// How long no connection was accepted, because of a limit.
+    pub paused: Duration,
+}
+
+/// One counted connection. Dropping it corrects the counters.
+#[derive(Debug)]
+pub struct Counted {
+    limits: Arc<ConnectionLimits>,
+    listener: Arc<str>,
+    ip: IpAddr,
+}
+
+/// A token bucket as large as one second's tokens: the time of the last look, and the tokens then.
+#[derive(Debug, Default)]
+struct Arrivals(Option<(Instant, f64)>);
+
+impl Arrivals {
+    /// The time until the next connection is allowed.
+    fn wait(&mut self, rate: usize, now: Instant) -> Option<Duration> {
+        if rate == usize::MAX {
+            return None;
+        }
+        let rate = rate.max(1) as f64;
+        let (then, left) = self.0.unwrap_or((now, rate));
+        let left = (left + now.saturating_duration_since(then).as_secs_f64() * rate).min(rate);
+        self.0 = Some((now, left));
+        (left < 1.0).then(|| Duration::from_secs_f64((1.0 - left) / rate))
+    }
+
+    fn take(&mut self) {
+        if let Some((_, left)) = &mut self.0 {
+            *left -= 1.0;
+        }
+    }
+}
+
+impl ConnectionLimits {
+    /// Starts without connections.
+    pub fn new(bounds: Bounds) -> Arc<Self> {
+        let memory = RequestMemory::new(bounds.request_bytes);
+        Arc::new(Self {
+            bounds: ArcSwap::from_pointee(bounds),
+            count: AtomicUsize::new(0),
+            counts: Mutex::default(),
+            memory,
+            login_memory: RequestMemory::new(Some(LOGIN_BYTES_MAX)),
+        })
+    }
+
+    /// Changes the limits. Existing connections beyond them stay.
+    pub fn change(&self, bounds: Bounds) {
+        self.bounds.store(Arc::new(bounds));
+    }
+
+    /// The memory for the messages of all logins.
+    pub(crate) fn login_memory(&self) -> &Arc<RequestMemory> {
+        &self.login_memory
+    }
+
+    /// The memory for the requests of all connections.
+    pub(crate) fn memory(&self) -> &Arc<RequestMemory> {
+        &self.memory
+    }
+
+    /// How long `listener` must wait before it accepts the next connection, because there are too many, or too many per
+    /// second.
+    pub fn wait(&self, listener: &str, now: Instant) -> Option<Duration> {
+        let bounds = self.bounds.load();
+        let own = bounds.listeners.get(listener).copied().unwrap_or(ListenerBounds::NONE);
+        let mut counts = self.counts.lock();
+        let here = counts.per_listener.get(listener).copied().unwrap_or(0);
+        let all = if own.is_for_nodes { here } else { self.count() };
+        if all >= bounds.max || here >= own.max {
+            return Some(PAUSE);
+        }
+        let rate = if own.is_for_nodes { usize::MAX } else { bounds.creation_rate };
+        let wait = counts.arrivals.wait(rate, now);
+        let arrivals = counts.arrivals_per_listener.get_mut(listener);
+        wait.max(arrivals.and_then(|arrivals| arrivals.wait(own.creation_rate, now)))
+    }
+
+    /// The current number of connections.
+    pub fn count(&self) -> usize {
+        self.count.load(Ordering::Relaxed)
+    }
+
+    /// The number of connections of one listener now.
+    pub fn count_of(&self, listener: &str) -> usize {
+        self.counts.lock().per_listener.get(listener).copied().unwrap_or(0)
+    }
+
+    /// The totals of a listener.
+    pub fn totals_of(&self, listener: &str) -> ListenerTotals {
+        self.counts.lock().totals.get(listener).copied().unwrap_or_default()
+    }
+
+    /// How many connections wait for memory for their requests.
+    pub fn waiting(&self) -> usize {
+        self.memory.waiting()
+    }
+
+    /// A listener has accepted nobody for `time`, because [`wait`](Self::wait) has said so.
+    pub(crate) fn paused(&self, listener: &Arc<str>, time: Duration) {
+        self.counts.lock().totals.entry(listener.clone()).or_default().paused += time;
+    }
+
+    /// Counts a connection from `ip`; none if that address has too many.
+    pub fn admit(self: &Arc<Self>, listener: &Arc<str>, ip: IpAddr) -> Option<Counted> {
+        // A socket for IPv6 shows clients of IPv4 with a mapped address.
+        let ip = ip.to_canonical();
+        let bounds = self.bounds.load();
+        let max = bounds.per_ip_overrides.get(&ip).copied().unwrap_or(bounds.per_ip);
+        let is_node = bounds.listeners.get(&**listener).is_some_and(|own| own.is_for_nodes);
+        let mut counts = self.counts.lock();
+        if !is_node {
+            // Nodes do not wait for the common rate, so clients would wait for all of them after a restart.
+            counts.arrivals.take();
+        }
+        counts.arrivals_per_listener.entry(listener.clone()).or_default().take();
+        let count = counts.per_ip.get(&ip).copied().unwrap_or(0);
+        if count >= max {
+            return None;
+        }
+        counts.per_ip.insert(ip, count + 1);
+        *counts.per_listener.entry(listener.clone()).or_default() += 1;
+        counts.totals.entry(listener.clone()).or_default().accepted += 1;
+        self.count.fetch_add(1, Ordering::Relaxed);
+        Some(Counted { limits: self.clone(), listener: listener.clone(), ip })
+    }
+}
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        self.limits.count.fetch_sub(1, Ordering::Relaxed);
+        let mut counts = self.limits.counts.lock();
+        if let Some(count) = counts.per_listener.get_mut(&self.listener) {
+            *count -= 1;
+        }
+        if let Some(count) = counts.per_ip.get_mut(&self.ip) {
+            *count -= 1;
+            if *count == 0 {
+                counts.per_ip.remove(&self.ip);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn limits(change: impl FnOnce(&mut Bounds)) -> Arc<ConnectionLimits> {
+        let mut bounds = Bounds {
+            max: 10,
+            per_ip: 10,
+            per_ip_overrides: HashMap::new(),
+            creation_rate: usize::MAX,
+            listeners: HashMap::new(),
+            request_bytes: None,
+        };
+        change(&mut bounds);
+        ConnectionLimits::new(bounds)
+    }
+
+    const HOME: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
+
+    #[test]
+    fn an_address_is_bounded_and_its_places_come_back() {
+        let (limits, name) = (limits(|bounds| bounds.per_ip = 1), Arc::from("A"));
+        let first = limits.admit(&name, HOME);
+        assert!(first.is_some() && limits.admit(&name, HOME).is_none());
+        drop(first);
+        assert!(limits.admit(&name, HOME).is_some());
+        assert_eq!(limits.count(), 0);
+    }
+
+    #[test]
+    fn an_address_is_the_same_in_both_families() {
+        let limits = limits(|bounds| bounds.per_ip_overrides.extend([(HOME, 1)]));
+        let (name, mapped) = (Arc::from("A"), "::ffff:127.0.0.1".parse().expect("an address"));
+        let held = limits.admit(&name, mapped);
+        assert!(held.is_some() && limits.admit(&name, HOME).is_none());
+        assert!(limits.admit(&name, mapped).is_none());
+        drop(held);
+        assert!(limits.admit(&name, HOME).is_some());
+    }
+
+    #[test]
+    fn a_listener_is_bounded_by_itself() {
+        let narrow = ListenerBounds { max: 1, ..ListenerBounds::NONE };
+        let limits = limits(|bounds| bounds.listeners.extend([("A".to_owned(), narrow)]));
+        let now = Instant::now();
+        assert_eq!(limits.wait("A", now), None);
+        let held = limits.admit(&Arc::from("A"), HOME);
+        assert!(limits.wait("A", now).is_some());
+        limits.paused(&Arc::from("A"), PAUSE);
+        assert_eq!(limits.totals_of("A"), ListenerTotals { accepted: 1, paused: PAUSE });
+        assert_eq!(limits.wait("B", now), None);
+        drop(held);
+        assert_eq!(limits.wait("A", now), None);
+    }
+
+    #[test]
+    fn clients_take_no_places_from_nodes() {
+        let nodes = ListenerBounds { is_for_nodes: true, ..ListenerBounds::NONE };
+        let limits = limits(|bounds| {
+            (bounds.max, bounds.creation_rate) = (2, 2);
+            bounds.listeners.extend([("NODES".to_owned(), nodes)]);
+        });
+        let now = Instant::now();
+        assert_eq!(limits.wait("CLIENTS", now), None);
+        let _clients = [(); 2].map(|()| limits.admit(&Arc::from("CLIENTS"), HOME));
+        assert!(limits.wait("CLIENTS", now).is_some());
+        assert_eq!(limits.wait("NODES", now), None);
+        let _nodes = [(); 2].map(|()| limits.admit(&Arc::from("NODES"), HOME));
+        assert!(limits.wait("NODES", now).is_some(), "the limit is theirs too");
+    }
+
+    #[test]
+    fn clients_do_not_wait_for_nodes_that_come_fast() {
+        let nodes = ListenerBounds { is_for_nodes: true, ..ListenerBounds::NONE };
+        let limits = limits(|bounds| {
+            bounds.creation_rate = 1;
+            bounds.listeners.extend([("NODES".to_owned(), nodes)]);
+        });
+        let now = Instant::now();
+        assert_eq!(limits.wait("CLIENTS", now), None);
+        for _ in 0..100 {
+            drop(limits.admit(&Arc::from("NODES"), HOME));
+        }
+        assert_eq!(limits.wait("CLIENTS", now), None);
+    }
+
+    #[test]
+    fn who_comes_too_fast_waits() {
+        let limits = limits(|bounds| bounds.creation_rate = 2);
+        let (name, now) = (Arc::from("A"), Instant::now());
+        for _ in 0..2 {
+            assert_eq!(limits.wait("A", now), None);
+            drop(limits.admit(&name, HOME));
+        }
+        assert_eq!(limits.wait("A", now), Some(Duration::from_millis(500)));
+        assert_eq!(limits.wait("A", now + Duration::from_millis(501)), None);
+    }
+}

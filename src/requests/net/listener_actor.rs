@@ -1,0 +1,301 @@
+//! One listener: accepts connections, counts them, and passes them to the threads that serve them.
+//!
+//! The socket is bound outside, so that a listener that restarts keeps its port. When a listener stops, its connections
+//! close after their requests are answered. No byte of a request is read here.
+//!
+//! Connections beyond `max.connections` or their rate are not accepted yet, and wait in the socket's queue. If an
+//! address has too many connections, the new one is accepted and closed. If an address connects too often (a quota,
+//! KIP-612), the connection is held unread and closed later, so that the client does not reconnect at once.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::Duration;
+
+use actix::fut::{ActorFutureExt, wrap_future};
+use actix::{Actor, ActorContext, AsyncContext, Context, Handler};
+use actix_rt::ArbiterHandle;
+use socket2::SockRef;
+use tokio::sync::{mpsc, watch};
+
+use super::connection::{Closed, Connection, ConnectionSettings};
+use super::handshake::{CurrentSecurity, greet};
+use super::limits::{ConnectionLimits, Counted};
+use crate::api::authorize;
+use crate::api::context::{Context as ApiContext, ListenerKind, Mute, Session};
+use crate::api::share_end;
+use crate::supervision::{DeathWatch, Stop};
+use crate::transport::{Admission, Detached, Listener, Stream};
+use crate::types::Millis;
+
+/// The pause before accepting again if there is no free file descriptor.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// The largest number of held connections.
+const HELD_MAX: usize = 1_024;
+
+/// The parts of a listener.
+#[derive(Clone)]
+pub struct ListenerSpec {
+    /// The listener's name, in capitals.
+    pub name: Arc<str>,
+    /// The kind of its peers.
+    pub kind: ListenerKind,
+    /// The bound socket.
+    pub socket: Listener,
+    /// TLS and logins.
+    pub security: CurrentSecurity,
+    /// The parts of the node for request handlers.
+    pub context: Arc<ApiContext>,
+    /// The threads that serve its connections, in turn.
+    pub threads: Arc<[ArbiterHandle]>,
+    /// Shared by all listeners of the node.
+    pub limits: Arc<ConnectionLimits>,
+    /// `socket.request.max.bytes`.
+    pub request_bytes_max: usize,
+    /// `connections.max.idle.ms`.
+    pub idle_max: Duration,
+    /// The treatment of new connections.
+    pub admission: watch::Receiver<Admission>,
+}
+
+/// The actor of one listener.
+pub struct ListenerActor {
+    spec: ListenerSpec,
+    shutdown: watch::Sender<bool>,
+    /// Each connection has a clone. When all are dropped, all connections are closed.
+    alive: Option<mpsc::Sender<()>>,
+    gone: Option<mpsc::Receiver<()>>,
+    /// The last field, so that the supervisor is notified after everything else is dropped.
+    _watch: DeathWatch,
+}
+
+impl ListenerActor {
+    /// A listener on a bound socket.
+    pub fn new(spec: ListenerSpec, watch: DeathWatch) -> Self {
+        let (alive, gone) = mpsc::channel(1);
+        Self {
+            spec,
+            shutdown: watch::Sender::new(false),
+            alive: Some(alive),
+            gone: Some(gone),
+            _watch: watch,
+        }
+    }
+}
+
+impl Actor for ListenerActor {
+    type Context = Context<Self>;
+
+    fn started(&mut self, ctx: &mut Self::Context) {
+        let Some(alive) = self.alive.clone() else { return };
+        let accepting = accept(self.spec.clone(), self.shutdown.subscribe(), alive);
+        ctx.spawn(wrap_future::<_, Self>(accepting).map(|outcome, listener, ctx| {
+            if let Err(error) = outcome {
+                tracing::error!(listener = %listener.spec.name, %error, "the listener fails");
+                listener._watch.fail();
+            }
+            ctx.stop();
+        }));
+    }
+}
+
+impl Handler<Stop> for ListenerActor {
+    type Result = ();
+
+    /// Lets the requests in flight be answered. The supervisor's deadline ends the rest.
+    fn handle(&mut self, _: Stop, ctx: &mut Self::Context) {
+        self.shutdown.send_replace(true);
+        self.alive = None;
+        let Some(mut gone) = self.gone.take() else { return };
+        let drained = async move { while gone.recv().await.is_some() {} };
+        ctx.spawn(wrap_future::<_, Self>(drained).map(|(), _, ctx| ctx.stop()));
+    }
+}
+
+async fn accept(
+    spec: ListenerSpec,
+    shutdown: watch::Receiver<bool>,
+    alive: mpsc::Sender<()>,
+) -> std::io::Result<()> {
+    let next_thread = AtomicUsize::new(0);
+    let held = Arc::new(());
+    let mut stopping = shutdown.clone();
+    if !may(&spec, Admission::Queue, &mut stopping).await {
+        return drained(&spec.socket, alive).await;
+    }
+    let listener = spec.socket.open()?;
+    if !may(&spec, Admission::Serve, &mut stopping).await {
+        return drained(&spec.socket, alive).await;
+    }
+    loop {
+        while let Some(wait) = spec.limits.wait(&spec.name, std::time::Instant::now()) {
+            tokio::select! {
+                () = tokio::time::sleep(wait) => spec.limits.paused(&spec.name, wait),
+                _ = stopping.wait_for(|stopping| *stopping) => return drained(&spec.socket, alive).await,
+            }
+        }
+        let accepted = tokio::select! {
+            accepted = listener.accept() => accepted,
+            _ = stopping.wait_for(|stopping| *stopping) => return drained(&spec.socket, alive).await,
+        };
+        match accepted {
+            Ok((stream, peer)) => {
+                // On a socket for IPv6 and IPv4, clients of IPv4 keep their own address.
+                let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
+                #[cfg(debug_assertions)]
+                crate::faults::pass("accept", &spec.name);
+                let Some(counted) = spec.limits.admit(&spec.name, peer.ip()) else {
+                    tracing::info!(listener = %spec.name, %peer, "refused: too many connections from this address");
+                    continue;
+                };
+                let now = spec.context.clock.monotonic();
+                if let Some(hold_ms) = spec.context.quotas.connect(peer.ip(), now) {
+                    hold(stream, hold_ms, counted, &held);
+                    continue;
+                }
+                let thread =
+                    &spec.threads[next_thread.fetch_add(1, Ordering::Relaxed) % spec.threads.len()];
+                hand_over(&spec, thread, stream, peer, counted, shutdown.clone(), alive.clone());
+            }
+            // The peer has gone before the accept, or there are no free file descriptors. The listener must survive
+            // both.
+            Err(error) => {
+                tracing::warn!(listener = %spec.name, %error, "cannot accept");
+                tokio::time::sleep(PAUSE).await;
+            }
+        }
+    }
+}
+
+/// Waits until connections may be treated as `wanted`. False if the listener stops before.
+async fn may(spec: &ListenerSpec, wanted: Admission, stopping: &mut watch::Receiver<bool>) -> bool {
+    let mut admission = spec.admission.clone();
+    tokio::select! {
+        // An error means that it never comes to that, because the node stops.
+        admitted = admission.wait_for(|admission| *admission >= wanted) => admitted.is_ok(),
+        _ = stopping.wait_for(|stopping| *stopping) => false,
+    }
+}
+
+/// Holds a connection of an address that connects too often before closing it, so that the client does not reconnect at
+/// once. If many are held already, it is closed at once.
+fn hold(stream: Stream, hold_ms: Millis, counted: Counted, held: &Arc<()>) {
+    if Arc::strong_count(held) > HELD_MAX {
+        return;
+    }
+    let (held, time) = (held.clone(), Duration::from_millis(hold_ms.unsigned_abs()));
+    actix_rt::spawn(async move {
+        tokio::time::sleep(time).await;
+        drop((stream, counted, held));
+    });
+}
+
+/// Refuses new connections: the node may need a while to stop, and nobody would answer them. Dropping `alive` lets the
+/// listener stop when its last connection ends; this future ends with it.
+async fn drained(socket: &Listener, alive: mpsc::Sender<()>) -> std::io::Result<()> {
+    socket.close();
+    drop(alive);
+    std::future::pending().await
+}
+
+/// Passes a connection to the thread that will serve it.
+fn hand_over(
+    spec: &ListenerSpec,
+    thread: &ArbiterHandle,
+    stream: Stream,
+    peer: SocketAddr,
+    counted: Counted,
+    shutdown: watch::Receiver<bool>,
+    alive: mpsc::Sender<()>,
+) {
+    let Ok(stream) = prepared(stream) else { return };
+    let spec = spec.clone();
+    thread.spawn_fn(move || {
+        let Ok(stream) = stream.attach() else { return };
+        actix_rt::spawn(async move {
+            let _held = (counted, alive);
+            serve(spec, stream, peer, shutdown).await;
+        });
+    });
+}
+
+/// Serves one connection until it ends.
+async fn serve(
+    spec: ListenerSpec,
+    stream: Stream,
+    peer: SocketAddr,
+    mut shutdown: watch::Receiver<bool>,
+) {
+    let greeted = tokio::select! {
+        greeted = greet(stream, &spec) => greeted,
+        _ = shutdown.wait_for(|stopping| *stopping) => return,
+    };
+    let (stream, authentication) = match greeted {
+        Ok(greeted) => greeted,
+        Err(why) => {
+            tracing::info!(listener = %spec.name, %peer, why, "a TLS handshake has failed");
+            return;
+        }
+    };
+    let session = Arc::new(Session {
+        listener: spec.name,
+        kind: spec.kind,
+        peer,
+        host: authorize::host_of(peer.ip()),
+        authentication,
+        software: OnceLock::new(),
+        software_mark: OnceLock::new(),
+        by_follower: AtomicBool::new(false),
+        client_id: OnceLock::new(),
+        mute: Mute::default(),
+        is_long: AtomicBool::new(false),
+        alive: Arc::default(),
+        misdirected: None,
+    });
+    let settings =
+        ConnectionSettings { request_bytes_max: spec.request_bytes_max, idle_max: spec.idle_max };
+    let context = spec.context.clone();
+    let connection = Connection::new(stream, spec.context, session.clone(), settings, &spec.limits);
+    log_close(&session, &connection.serve(shutdown).await);
+    share_end::disconnected(&context, &session);
+}
+
+/// Sets the options of an accepted socket, and takes it off this thread.
+fn prepared(stream: Stream) -> std::io::Result<Detached> {
+    if let Some(socket) = stream.as_tcp() {
+        // Responses are gathered into one write already: Nagle's algorithm would only delay it.
+        socket.set_nodelay(true)?;
+        // A peer that has lost its power says nothing, and would otherwise stay where `connections.max.idle.ms` is -1.
+        SockRef::from(socket).set_keepalive(true)?;
+    }
+    stream.detach()
+}
+
+fn log_close(session: &Session, closed: &Closed) {
+    let (listener, peer) = (&session.listener, session.peer);
+    match closed {
+        Closed::Refused(_) | Closed::Frame(_) | Closed::SlowFrame => {
+            tracing::info!(%listener, %peer, why = %closed, "connection closed on a bad request");
+        }
+        _ => tracing::debug!(%listener, %peer, why = %closed, "connection closed"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn accepted_sockets_find_out_about_peers_that_are_gone() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("bound");
+        let address = listener.local_addr().expect("an address");
+        let _peer = tokio::net::TcpStream::connect(address).await.expect("connected");
+        let (stream, _) = listener.accept().await.expect("accepted");
+        let Detached::Tcp(stream) = prepared(Stream::Tcp(stream)).expect("a socket") else {
+            panic!("it is a socket of the system");
+        };
+        assert!(SockRef::from(&stream).keepalive().expect("an option"));
+    }
+}

@@ -1,0 +1,604 @@
+//! The parts of a node, before any of it runs: directories, sockets, and the values that its actors share.
+//!
+//! A part is made once and lives as long as the node. Actors may be restarted, but handles and shared values stay. The
+//! factory of an actor takes clones of them, so that each of its lives begins with the same parts.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix_rt::{Arbiter, ArbiterHandle};
+use arc_swap::ArcSwap;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use super::binding::{Bound, bind, bind_metrics};
+use super::connection_bounds::connection_bounds;
+use super::connections::Routes;
+use super::console::Console;
+use super::format::misread;
+use super::listeners_actor::Listeners;
+use super::{connections, io_threads, share_state, wiring};
+use crate::api::authorize;
+use crate::api::context::{Context, ListenerKind};
+use crate::audit::Audit;
+use crate::audit::actor::{AuditSpec, AuditWriter};
+use crate::broker::assignments_actor::Assignments;
+use crate::broker::in_sync_actor::InSync;
+use crate::broker::lifecycle::State;
+use crate::broker::lifecycle_actor::{LifecycleActor, LifecycleSpec};
+use crate::broker::publisher_actor::{self, Publisher, PublisherSpec};
+use crate::broker::registrar_actor::RegistrarActor;
+use crate::client::traffic::Traffic;
+use crate::clock::Clock;
+use crate::config::{Config, NO_MASTER_KEYS, master_key};
+use crate::controller;
+use crate::coordinator::broker_batches::BrokerBatches;
+use crate::coordinator::manager_actor::ShardManager;
+use crate::coordinator::shards::Shards;
+use crate::encryption::{KeyFile, MasterKeys};
+use crate::error::Error;
+use crate::group::machine::GroupMachine;
+use crate::log::cache::Limits;
+use crate::log::files::Files;
+use crate::log::files::disk::Disk;
+use crate::log::manager::LogManager;
+use crate::metadata::Image;
+use crate::metrics::Metrics;
+use crate::net::limits::ConnectionLimits;
+use crate::net::listener_actor::{ListenerActor, ListenerSpec};
+use crate::net::metrics_actor::{MetricsActor, MetricsSpec};
+use crate::partition::cleaner_actor::{Cleaner, CleanerSpec};
+use crate::partition::manager_actor::PartitionManager;
+use crate::partition::mover_actor::{Mover, MoverSpec};
+use crate::partition::table::PartitionTable;
+use crate::partition::upkeep_actor::{Upkeep, UpkeepSpec};
+use crate::quota::Quotas;
+use crate::raft::Quorum;
+use crate::raft::events::VersionedRecord;
+use crate::replication::manager_actor::FetcherManager;
+use crate::share_coordinator::machine::ShareMachine;
+use crate::supervision::{Child, Handle, StatusTree};
+use crate::transaction::machine::TransactionMachine;
+use crate::transaction::marker_actor::MarkerSender;
+use crate::transport::{Admission, Transport};
+use crate::types::{METADATA_TOPIC, TopicPartition, Uuid};
+
+/// The mailbox of an actor that receives every image.
+const MAILBOX: usize = 4096;
+
+/// The surroundings of a node besides its configuration: the real ones for a server; a test chooses others.
+pub struct Environment {
+    /// The file system.
+    pub files: Arc<dyn Files>,
+    /// The time.
+    pub clock: Clock,
+    /// The network.
+    pub transport: Transport,
+    /// The threads that serve connections and partitions; with none the node starts its own.
+    pub threads: Option<Arc<[ArbiterHandle]>>,
+}
+
+impl Default for Environment {
+    fn default() -> Self {
+        let (files, transport) = (Arc::new(Disk), Transport::Tcp);
+        Self { files, clock: Clock::System, transport, threads: None }
+    }
+}
+
+/// The parts from which all actors of the tree are made.
+pub(super) struct NodeParts {
+    /// The configuration of the start, for settings that cannot change while the node runs.
+    pub(super) config: Arc<Config>,
+    pub(super) clock: Clock,
+    pub(super) transport: Transport,
+    pub(super) routes: Routes,
+    pub(super) cluster_id: String,
+    /// The ids of the online log directories, from `storage format`.
+    pub(super) directory_ids: Vec<Uuid>,
+    /// The first records of a new cluster's metadata log.
+    pub(super) bootstrap: Vec<VersionedRecord>,
+    /// The id of this run of the node, by which the controller tells a restart from a retry.
+    pub(super) incarnation_id: Uuid,
+    pub(super) logs: Arc<LogManager>,
+    /// The current configuration with its dynamic settings. The publisher replaces it.
+    pub(super) current: Arc<ArcSwap<Config>>,
+    /// The current metadata. The publisher replaces it when this node's partitions have applied it.
+    pub(super) image: Arc<ArcSwap<Image>>,
+    /// The replicas of this node.
+    pub(super) table: Arc<PartitionTable>,
+    pub(super) quorum: Quorum,
+    pub(super) controller: Handle<controller::actor::Controller>,
+    pub(super) manager: Handle<PartitionManager>,
+    pub(super) mover: Handle<Mover>,
+    pub(super) assignments: Handle<Assignments>,
+    pub(super) fetchers: Handle<FetcherManager>,
+    pub(super) groups: Handle<ShardManager<GroupMachine>>,
+    pub(super) shards: Shards<GroupMachine>,
+    pub(super) transactions: Handle<ShardManager<TransactionMachine>>,
+    pub(super) share_state: Handle<ShardManager<ShareMachine>>,
+    pub(super) lifecycle: Handle<LifecycleActor>,
+    pub(super) registrar: Handle<RegistrarActor>,
+    /// The state and the epoch of the broker. The lifecycle sets them.
+    pub(super) standing: Arc<watch::Sender<(State, i64)>>,
+    /// The way in which the broker's listeners treat connections. The lifecycle sets it.
+    pub(super) admission: Arc<watch::Sender<Admission>>,
+    /// The reason why the node cannot go on, once there is one.
+    pub(super) lost: watch::Sender<Option<String>>,
+    /// Connections, partitions and shards are spread over these threads; each stays on its own.
+    pub(super) threads: Arc<[ArbiterHandle]>,
+    /// The current listeners.
+    pub(super) bound: Arc<Mutex<Vec<Bound>>>,
+    pub(super) listeners: Handle<Listeners>,
+    /// The context of the handlers of requests.
+    pub(super) context: Arc<Context>,
+    /// Requests of the metadata quorum to other nodes.
+    pub(super) quorum_traffic: Arc<Traffic>,
+    /// The socket of `metrics.prometheus.listener`.
+    metrics_socket: Option<Arc<std::net::TcpListener>>,
+    console: Option<Console>,
+    pub(super) limits: Arc<ConnectionLimits>,
+    /// The states of all actors.
+    pub(super) status: StatusTree,
+    _arbiters: Mutex<Vec<Arbiter>>,
+}
+
+impl NodeParts {
+    /// Locks the directories and binds the ports that the configuration names.
+    pub(super) fn prepare(config: Config, environment: Environment) -> Result<Self, Error> {
+        let Environment { files, clock, transport, threads } = environment;
+        let config = Arc::new(config);
+        let (logs, cluster_id, directory_ids) = directories(&config, files)?;
+        let bootstrap = bootstrap(&config, &logs)?;
+        let routes = Routes::new(&config, &transport)?;
+        let (bound, metrics_socket) = (bind(&config, &transport)?, bind_metrics(&config)?);
+        let bound = Arc::new(Mutex::new(bound));
+        let console = Console::prepare(&config, &bound)?;
+        let (arbiters, threads) = io_threads::threads_of(&config, threads);
+        let controller = Handle::default();
+        let context = context(&config, (&cluster_id, &logs), &controller, (&clock, &routes));
+        context.logs.iter().for_each(|logs| logs.begin());
+        Ok(Self {
+            limits: ConnectionLimits::new(connection_bounds(&config)),
+            status: StatusTree::new("node", clock.clone()),
+            config,
+            clock,
+            transport,
+            routes,
+            cluster_id,
+            directory_ids,
+            bootstrap,
+            incarnation_id: Uuid::random(),
+            logs,
+            current: context.config.clone(),
+            image: context.image.clone(),
+            table: context.partitions.clone(),
+            quorum: context.quorum.clone(),
+            controller,
+            manager: Handle::default(),
+            mover: context.mover.clone(),
+            assignments: Handle::default(),
+            fetchers: Handle::default(),
+            groups: Handle::default(),
+            shards: context.groups.clone(),
+            transactions: Handle::default(),
+            share_state: Handle::default(),
+            lifecycle: Handle::default(),
+            registrar: Handle::default(),
+            standing: Arc::new(watch::Sender::new((State::NotRunning, -1))),
+            admission: Arc::default(),
+            lost: watch::Sender::new(None),
+            threads,
+            listeners: Handle::default(),
+            bound,
+            context,
+            quorum_traffic: Arc::default(),
+            metrics_socket,
+            console,
+            _arbiters: Mutex::new(arbiters),
+        })
+    }
+
+    /// The endpoint of `metrics.prometheus.listener`.
+    pub(super) fn metrics_child(self: &Arc<Self>, name: &str) -> Child {
+        let spec = MetricsSpec {
+            socket: self.metrics_socket.clone().expect("the tree has this child where it is bound"),
+            metrics: self.context.metrics.clone(),
+            status: self.status.clone(),
+            checks: super::health::checks(self),
+            clock: self.clock.clone(),
+            host_names: super::known_names::known_names(&self.config),
+        };
+        super::gauges::install(&spec.metrics, self);
+        Child::new(name, 16, &Handle::default(), move |watch| {
+            MetricsActor::new(spec.clone(), watch)
+        })
+    }
+
+    /// The address of the endpoint for metrics and for the state of the actors, if there is one.
+    pub(super) fn metrics_address(&self) -> Option<SocketAddr> {
+        self.metrics_socket.as_ref()?.local_addr().ok()
+    }
+
+    /// The console of `console.listener`.
+    pub(super) fn console_child(self: &Arc<Self>, name: &str) -> Child {
+        self.console.as_ref().expect("the tree has this child where it is bound").child(self, name)
+    }
+
+    /// The address of the console for a browser, if there is one.
+    pub(super) fn console_url(&self) -> Option<String> {
+        self.console.as_ref()?.url()
+    }
+
+    /// The bound address of each listener, those of the broker first.
+    pub(super) fn addresses(&self) -> Vec<(String, SocketAddr)> {
+        let bound = self.bound.lock();
+        let mut bound: Vec<_> = bound.iter().collect();
+        bound.sort_by_key(|bound| bound.kind == ListenerKind::Controller);
+        bound.into_iter().map(|bound| (bound.listener.name.clone(), bound.address)).collect()
+    }
+
+    /// Waits until the node serves clients.
+    pub(super) async fn serving(&self) {
+        if self.config.is_broker() {
+            // The sender lives as long as the parts.
+            let _ = self.standing.subscribe().wait_for(|(state, _)| *state == State::Running).await;
+        }
+    }
+
+    /// Marks the log directories as closed cleanly. If this process has not registered, the controller knows the broker
+    /// by an earlier one, and must learn that its replicas are still complete.
+    pub(super) fn mark_clean(&self) {
+        let (_, epoch) = *self.standing.borrow();
+        let earlier = (epoch < 0).then(|| wiring::previous_epoch(self)).flatten();
+        self.logs.clean_shutdown(earlier.unwrap_or(epoch));
+    }
+
+    pub(super) fn quorum_child(self: &Arc<Self>, name: &str) -> Child {
+        wiring::quorum_child(self).named(name)
+    }
+
+    pub(super) fn controller_child(self: &Arc<Self>, name: &str) -> Child {
+        wiring::controller_child(self).named(name)
+    }
+
+    pub(super) fn registrar_child(self: &Arc<Self>, name: &str) -> Child {
+        let spec = wiring::registrar_spec(self);
+        Child::new(name, MAILBOX, &self.registrar, move |watch| {
+            RegistrarActor::new(spec.clone(), watch)
+        })
+    }
+
+    pub(super) fn publisher_child(self: &Arc<Self>, name: &str) -> Child {
+        let spec = PublisherSpec {
+            quorum: self.quorum.clone(),
+            image: self.image.clone(),
+            shown: self.context.shown.clone(),
+            config: self.current.clone(),
+            reconfigured: wiring::reconfigured(self),
+            quotas: self.context.quotas.clone(),
+            metrics: self.context.metrics.clone(),
+            partitions: wiring::partitions(self),
+            subscribers: wiring::subscribers(self),
+            name: "publisher",
+            snapshot_bytes: self.config.metadata_log_max_record_bytes_between_snapshots(),
+            snapshot_interval_ms: self.config.metadata_log_max_snapshot_interval_ms(),
+            clock: self.clock.clone(),
+        };
+        Child::new(name, publisher_actor::MAILBOX, &Handle::default(), move |watch| {
+            Publisher::new(spec.clone(), watch)
+        })
+    }
+
+    pub(super) fn partitions_child(self: &Arc<Self>, name: &str) -> Child {
+        let spec = wiring::partitions_spec(self);
+        Child::new(name, MAILBOX, &self.manager, move |watch| {
+            PartitionManager::new(spec.clone(), watch)
+        })
+    }
+
+    pub(super) fn upkeep_child(self: &Arc<Self>, name: &str) -> Child {
+        let spec = UpkeepSpec {
+            config: self.current.clone(),
+            logs: self.logs.clone(),
+            table: self.table.clone(),
+            clock: self.clock.clone(),
+            metrics: self.context.metrics.clone(),
+        };
+        Child::new(name, 16, &Handle::default(), move |watch| Upkeep::new(spec.clone(), watch))
+    }
+
+    pub(super) fn cleaner_child(self: &Arc<Self>, name: &str) -> Child {
+        let spec = CleanerSpec {
+            config: self.current.clone(),
+            logs: self.logs.clone(),
+            table: self.table.clone(),
+            clock: self.clock.clone(),
+            metrics: self.context.metrics.clone(),
+            state: Arc::default(),
+        };
+        Child::new(name, 16, &Handle::default(), move |watch| Cleaner::new(spec.clone(), watch))
+    }
+
+    pub(super) fn mover_child(self: &Arc<Self>, name: &str) -> Child {
+        let spec = MoverSpec {
+            config: self.current.clone(),
+            logs: self.logs.clone(),
+            table: self.table.clone(),
+            clock: self.clock.clone(),
+            placed: self.assignments.port(),
+        };
+        // After a start all interrupted moves come at once.
+        Child::new(name, 65_536, &self.mover, move |watch| Mover::new(spec.clone(), watch))
+    }
+
+    pub(super) fn assignments_child(self: &Arc<Self>, name: &str) -> Child {
+        let spec = wiring::assignments_spec(self);
+        Child::new(name, 65_536, &self.assignments, move |watch| {
+            Assignments::new(spec.clone(), watch)
+        })
+    }
+
+    pub(super) fn fetchers_child(self: &Arc<Self>, name: &str) -> Child {
+        let spec = wiring::fetchers_spec(self);
+        Child::new(name, MAILBOX, &self.fetchers, move |watch| {
+            FetcherManager::new(spec.clone(), watch)
+        })
+    }
+
+    pub(super) fn in_sync_child(self: &Arc<Self>, name: &str) -> Child {
+        let spec = wiring::in_sync_spec(self);
+        Child::new(name, 65_536, &self.context.in_sync, move |watch| {
+            InSync::new(spec.clone(), watch)
+        })
+    }
+
+    pub(super) fn groups_child(self: &Arc<Self>, name: &str) -> Child {
+        let spec = wiring::groups_spec(self);
+        Child::new(name, MAILBOX, &self.groups, move |watch| ShardManager::new(spec.clone(), watch))
+    }
+
+    pub(super) fn transactions_child(self: &Arc<Self>, name: &str) -> Child {
+        let spec = wiring::transactions_spec(self);
+        Child::new(name, MAILBOX, &self.transactions, move |watch| {
+            ShardManager::new(spec.clone(), watch)
+        })
+    }
+
+    pub(super) fn share_state_child(self: &Arc<Self>, name: &str) -> Child {
+        let spec = share_state::spec(self);
+        Child::new(name, MAILBOX, &self.share_state, move |watch| {
+            ShardManager::new(spec.clone(), watch)
+        })
+    }
+
+    pub(super) fn markers_child(self: &Arc<Self>, name: &str) -> Child {
+        let spec = wiring::markers_spec(self);
+        Child::new(name, MAILBOX, &Handle::default(), move |watch| {
+            MarkerSender::new(spec.clone(), watch)
+        })
+    }
+
+    /// The writer of the audit log, on a node that has one.
+    pub(super) fn audit_child(self: &Arc<Self>, name: &str) -> Child {
+        let spec = AuditSpec {
+            audit: self.context.audit.clone().expect("the tree has this child where it is on"),
+            config: self.current.clone(),
+            image: self.image.clone(),
+            route: self.routes.brokers.clone(),
+        };
+        Child::new(name, 16, &Handle::default(), move |watch| AuditWriter::new(spec.clone(), watch))
+    }
+
+    pub(super) fn lifecycle_child(self: &Arc<Self>, name: &str) -> Child {
+        let spec: LifecycleSpec = wiring::lifecycle_spec(self);
+        Child::new(name, MAILBOX, &self.lifecycle, move |watch| {
+            LifecycleActor::new(spec.clone(), watch)
+        })
+    }
+
+    /// The actor that opens and closes listeners while the node runs.
+    pub(super) fn listeners_child(self: &Arc<Self>, name: &str) -> Child {
+        let parts = self.clone();
+        Child::new(name, 64, &self.listeners, move |watch| Listeners::new(parts.clone(), watch))
+    }
+
+    /// The actor of the listener called `name`, which is bound.
+    pub(super) fn listener_child(self: &Arc<Self>, name: &str) -> Child {
+        let bound = self.bound.lock();
+        let bound = bound.iter().find(|bound| bound.listener.name == name);
+        self.child_of(bound.expect("children are made for bound listeners alone"))
+    }
+
+    pub(super) fn child_of(&self, bound: &Bound) -> Child {
+        let idle_max_ms =
+            u64::try_from(self.config.connections_max_idle_ms()).unwrap_or(u64::MAX >> 20);
+        let spec = ListenerSpec {
+            name: bound.listener.name.as_str().into(),
+            kind: bound.kind,
+            socket: bound.socket.clone(),
+            security: bound.security.clone(),
+            context: self.context.clone(),
+            threads: self.threads.clone(),
+            limits: self.limits.clone(),
+            request_bytes_max: usize::try_from(self.config.socket_request_max_bytes()).unwrap_or(0),
+            idle_max: Duration::from_millis(idle_max_ms),
+            admission: wiring::admission(self, bound.kind),
+        };
+        Child::new(bound.listener.name.clone(), 16, &Handle::default(), move |watch| {
+            ListenerActor::new(spec.clone(), watch)
+        })
+        .stop_within(Duration::from_secs(10))
+    }
+}
+
+/// The context of the handlers of requests, with the values that it shares with the node's actors.
+fn context(
+    config: &Arc<Config>,
+    (cluster_id, logs): (&str, &Arc<LogManager>),
+    controller: &Handle<controller::actor::Controller>,
+    (clock, routes): (&Clock, &Routes),
+) -> Arc<Context> {
+    let current = Arc::new(ArcSwap::new(config.clone()));
+    let (image, quorum) = (Arc::<ArcSwap<Image>>::default(), Quorum::default());
+    let (metrics, partitions) = (Metrics::new(), Arc::<PartitionTable>::default());
+    let share_coordinator = share_state::coordinator(&current, clock, &metrics);
+    Arc::new_cyclic(|context| {
+        let to_brokers = || connections::to_brokers(&current, &image, routes);
+        let here = &share_coordinator;
+        let cluster = (config.node_id(), &image);
+        let share_persister = share_state::persister(cluster, here, context, to_brokers);
+        let (sources, keeper) = ((&current, &image), &share_persister);
+        let peers = to_brokers();
+        let share_partitions =
+            share_state::partitions(context, &partitions, sources, keeper, clock, peers);
+        Context {
+            node_id: config.node_id(),
+            cluster_id: cluster_id.to_owned(),
+            clock: clock.clone(),
+            shown: Arc::new(watch::Sender::new(-1)),
+            partitions,
+            logs: Some(logs.clone()),
+            mover: Handle::default(),
+            in_sync: Handle::default(),
+            fetch_sessions: Mutex::new(wiring::fetch_sessions(config)),
+            share_sessions: Default::default(),
+            controller: connections::clients_controller(config, &quorum, controller, clock, routes),
+            verifications: BrokerBatches::new(to_brokers()),
+            markers: BrokerBatches::new(to_brokers()),
+            brokers: to_brokers(),
+            groups: Shards::default(),
+            transactions: Shards::default(),
+            share_partitions,
+            share_persister,
+            share_coordinator,
+            producer_ids: Default::default(),
+            metrics,
+            authorizer: authorize::authorizer(config),
+            audit: Audit::of(config).map(Arc::new),
+            quotas: Quotas::new(wiring::quota_settings(config)),
+            leader_quota: Default::default(),
+            telemetry: wiring::telemetry(config),
+            config: current,
+            image,
+            quorum,
+        }
+    })
+}
+
+/// The limits on open files of logs. Raises the process's limit on descriptors as far as the system allows, as Java
+/// does, and leaves most of them to connections.
+fn limits() -> Limits {
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+    let limit = getrlimit(Resource::Nofile);
+    // If that is refused, the limit stays as it was.
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
+    let allowed = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+    let usual = Limits::default();
+    let files_max =
+        usize::try_from(allowed / 4).map_or(usual.files_max, |a| a.min(usual.files_max));
+    Limits { files_max, ..usual }
+}
+
+fn log_dirs(config: &Config) -> Vec<PathBuf> {
+    let mut dirs = config.log_dirs();
+    let metadata = config.metadata_log_dir();
+    if !dirs.contains(&metadata) {
+        dirs.push(metadata);
+    }
+    dirs
+}
+
+/// Opens the log directories and checks that they belong to this node. Returns them with the cluster's id and their own
+/// ids.
+fn directories(
+    config: &Config,
+    files: Arc<dyn Files>,
+) -> Result<(Arc<LogManager>, String, Vec<Uuid>), Error> {
+    let log_dirs = log_dirs(config);
+    // Before the directories are made: an empty one would stand in the way of the advice.
+    if let Some(advice) = log_dirs.iter().find_map(|dir| misread::advice(&*files, dir)) {
+        return Err(Error::Config(advice));
+    }
+    let mut logs = LogManager::open(files, &log_dirs, limits())?;
+    identity(config, &logs)?;
+    logs.name_dirs()?;
+    let logs = logs.with_master_keys(master_keys(config)?);
+    let (cluster_id, directory_ids) = identity(config, &logs)?;
+    Ok((Arc::new(logs), cluster_id, directory_ids))
+}
+
+/// The master keys for encrypted topics.
+fn master_keys(config: &Config) -> Result<MasterKeys, Error> {
+    let path = Path::new(config.encryption_keys_location());
+    if path.as_os_str().is_empty() {
+        return match master_key(config.log_encryption_key()).filter(|_| config.is_broker()) {
+            Some(_) => Err(Error::Config(NO_MASTER_KEYS.to_owned())),
+            None => Ok(MasterKeys::default()),
+        };
+    }
+    if log_dirs(config).iter().any(|dir| path.starts_with(dir)) {
+        tracing::warn!(path = %path.display(), "a copy of the log directory has the master keys: move them elsewhere");
+    }
+    let keys = KeyFile::open(path);
+    let keys = keys.map_err(|why| Error::Config(format!("encryption.keys.location: {why}")))?;
+    Ok(MasterKeys::of(Arc::new(keys)))
+}
+
+/// The cluster's id and the ids of the directories, as `storage format` has written them.
+fn identity(config: &Config, logs: &LogManager) -> Result<(String, Vec<Uuid>), Error> {
+    let mut cluster_id: Option<String> = None;
+    let mut directory_ids = Vec::new();
+    for dir in logs.dirs().iter().filter(|dir| !dir.is_offline()) {
+        let path = dir.path().display();
+        let metadata_dir = config.metadata_log_dir();
+        let metadata_log = dir.path().join(TopicPartition::new(METADATA_TOPIC, 0).to_string());
+        if dir.path() != metadata_dir && logs.files().list(&metadata_log).is_ok() {
+            // A new metadata log in the configured directory would lose all topics.
+            return Err(Error::Config(format!(
+                "Found unexpected metadata location in data directory `{}` (the configured metadata directory is \
+                 {}).",
+                metadata_log.display(),
+                metadata_dir.display()
+            )));
+        }
+        let Some(properties) = dir.properties() else {
+            return Err(Error::Config(format!(
+                "No `meta.properties` found in {path} (is its disk mounted? If it is new, run `vltava storage format`)"
+            )));
+        };
+        let (found, wanted) = (properties.node_id.unwrap_or(crate::types::NONE), config.node_id());
+        if found != wanted {
+            return Err(Error::Config(format!(
+                "{path} belongs to node {found}, and this is node {wanted}"
+            )));
+        }
+        let id = properties.cluster_id.clone().unwrap_or_default();
+        match &cluster_id {
+            Some(other) if *other != id => {
+                return Err(Error::Config(format!(
+                    "{path} belongs to cluster {id}, others to cluster {other}"
+                )));
+            }
+            _ => cluster_id = Some(id),
+        }
+        let directory_id = properties.directory_id.unwrap_or(Uuid::ZERO);
+        if directory_id != Uuid::ZERO && directory_ids.contains(&directory_id) {
+            return Err(Error::Config(format!(
+                "{path} has the directory id {directory_id}, as has another of the log directories: is it a copy of it, \
+                 or a second way to it?"
+            )));
+        }
+        directory_ids.push(directory_id);
+    }
+    let cluster_id =
+        cluster_id.ok_or_else(|| Error::Config("there is no usable log directory".to_owned()))?;
+    Ok((cluster_id, directory_ids))
+}
+
+/// The first records of a new cluster's log, in the versions of its metadata version.
+fn bootstrap(config: &Config, logs: &LogManager) -> Result<Vec<VersionedRecord>, Error> {
+    let records = crate::metadata::bootstrap::read(&**logs.files(), &config.metadata_log_dir())?;
+    Ok(records.into_iter().map(|record| (record, 0)).collect())
+}

@@ -1,0 +1,11 @@
+//! Whole clusters in one thread, with faults that follow from a seed.
+
+use vltava_cluster::metadata;
+use vltava_network::{client, transport};
+use vltava_protocol::{clock, error, random, types, wire};
+use vltava_runtime::{config, faults};
+use vltava_server::node;
+use vltava_storage::log;
+
+// Runs clusters with a simulated network, disks and clocks, and looks for violated invariants.
+pub mod sim;

@@ -1,0 +1,82 @@
+//! Helpers that the tests of several modules share: running golden scripts, parsing bytes in their text, and waiting.
+//!
+//! Golden scripts are the text files of goldenscript: commands with their output. `UPDATE_GOLDENFILES=1` writes them
+//! anew, to be reviewed in the diff.
+
+use std::error::Error;
+use std::time::Duration;
+
+use bytes::Bytes;
+use goldenscript::{ArgumentConsumer, Runner};
+
+/// Waits until `condition` holds; panics when it never does.
+pub async fn until(condition: impl Fn() -> bool) {
+    for _ in 0..60_000 {
+        if condition() {
+            return;
+        }
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    panic!("waited in vain");
+}
+
+/// The most address space that this process has ever had, in MiB. Memory that is reserved and never used counts.
+pub fn reserved_mib() -> u64 {
+    let status = std::fs::read_to_string("/proc/self/status").expect("this is Linux");
+    let line = status.lines().find_map(|line| line.strip_prefix("VmPeak:")).expect("it has one");
+    line.trim().trim_end_matches(" kB").parse::<u64>().expect("a number") >> 10
+}
+
+/// A file of the repository, by its path from the top.
+pub fn repository_file(path: &str) -> String {
+    format!("{}/../../{path}", env!("CARGO_MANIFEST_DIR"))
+}
+
+/// The result of a command in a script.
+pub type Outcome<T> = Result<T, Box<dyn Error>>;
+
+/// A test for each of the scripts in a folder of the test's crate, by the file's name:
+/// `scripts!("raft/scripts", Node::default(); observer strangers);`
+#[macro_export]
+macro_rules! scripts {
+    ($folder:literal, $runner:expr; $($name:ident)*) => {
+        $(#[test]
+        fn $name() {
+            $crate::run_script(&mut $runner, concat!($folder, "/", stringify!($name)));
+        })*
+    };
+}
+
+/// Runs one script, by its path of the test's crate.
+pub fn run_script(runner: &mut impl Runner, path: &str) {
+    // Cargo runs a test in the folder of its crate.
+    goldenscript::run(runner, path).expect("a script that can be read");
+}
+
+/// The next argument without a name.
+pub fn word(args: &mut ArgumentConsumer<'_>) -> Outcome<String> {
+    Ok(args.next_pos().ok_or("something is missing")?.value.clone())
+}
+
+/// The argument of this name.
+pub fn named(args: &mut ArgumentConsumer<'_>, name: &str) -> Option<String> {
+    args.lookup(name).map(|argument| argument.value.clone())
+}
+
+/// The number of this name, or what it is when nothing is said.
+pub fn number<T: std::str::FromStr>(
+    args: &mut ArgumentConsumer<'_>,
+    name: &str,
+    default: T,
+) -> Outcome<T>
+where
+    T::Err: Error + 'static,
+{
+    Ok(args.lookup_parse(name)?.unwrap_or(default))
+}
+
+/// `00ff` → two bytes.
+pub fn bytes(hex: &str) -> Bytes {
+    let digit = |byte: u8| char::from(byte).to_digit(16).expect("a hex digit") as u8;
+    hex.as_bytes().chunks(2).map(|pair| digit(pair[0]) << 4 | digit(pair[1])).collect()
+}

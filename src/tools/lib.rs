@@ -1,0 +1,12 @@
+//! The commands that talk to a cluster or read its files. They need no node, and compile beside it.
+
+use vltava_cluster::{metadata, quota, security};
+use vltava_network::{client, http_client, sasl, tls, transport};
+#[cfg(test)]
+use vltava_protocol::random;
+use vltava_protocol::{clock, encoding, error, java, re2, types, wire};
+use vltava_runtime::{config, host_name};
+use vltava_storage::{encryption, log};
+
+// Kafka's tools, and our own tools for clusters.
+pub mod cli;
