@@ -137,6 +137,8 @@ pub struct Shard<M: Machine> {
     pub(super) life: Life<M>,
     /// Counts the shard under its current state.
     pub(super) standing: Option<Counted>,
+    /// The reason why the last load has failed.
+    pub(super) load_error: Option<ErrorCode>,
     /// Work that waits for the partition to accept or refuse a transactional append. The mailbox waits too.
     pub(super) backlog: VecDeque<Work<M>>,
     pub(super) is_waiting: bool,
@@ -164,6 +166,7 @@ impl<M: Machine> Shard<M> {
             life: Life::AtRest(spec.image.load_full()),
             spec,
             standing: None,
+            load_error: None,
             backlog: VecDeque::new(),
             is_waiting: false,
             next_offset: 0,

@@ -31,7 +31,7 @@ const COMMIT_CHECK_MS: (u64, u64) = (1, 64);
 /// How long requests wait while a shard loads. Later ones get COORDINATOR_LOAD_IN_PROGRESS at once.
 const LOAD_WAIT: Duration = Duration::from_secs(1);
 
-/// The pause after a load that has met a damaged record. Clients try again at once, and would have the partition read
+/// The pause after a load that could not read a record. Clients try again at once, and would have the partition read
 /// all the time.
 pub(super) const DAMAGE_PAUSE: Duration = Duration::from_millis(500);
 
@@ -48,7 +48,7 @@ impl<M: Machine> Shard<M> {
             let image = spec.image.load_full();
             let mut machine = (spec.machine)(&image);
             let replayed = replay(&spec, &mut machine).await;
-            if replayed == Err(ErrorCode::CorruptMessage) {
+            if matches!(replayed, Err(ErrorCode::CorruptMessage | ErrorCode::KafkaStorageError)) {
                 tokio::time::sleep(DAMAGE_PAUSE).await;
             }
             let end = replayed?;
@@ -110,7 +110,13 @@ impl<M: Machine> Shard<M> {
     fn not_loaded(&mut self, code: ErrorCode, since: Arc<Image>, ctx: &mut Context<Self>) {
         let Some(all) = self.end_load(Life::AtRest(since), ctx) else { return };
         self.standing = Some(self.spec.metrics.count_shard(ShardState::Failed));
-        tracing::debug!(partition = %self.spec.replica.name, ?code, "coordinator shard not loaded");
+        let partition = &self.spec.replica.name;
+        // Each request tries again, so one warning is enough for one cause.
+        if self.load_error.replace(code) != Some(code) && self.spec.leads() {
+            tracing::warn!(%partition, %code, "a coordinator shard cannot be loaded: its clients wait");
+        } else {
+            tracing::debug!(%partition, %code, "coordinator shard not loaded");
+        }
         // As in Kafka. Clients of a coordinator do not expect the errors of a log, and end.
         all.into_iter().for_each(|work| work.refuse(ErrorCode::NotCoordinator));
     }
@@ -128,20 +134,20 @@ async fn replay<M: Machine>(spec: &ShardSpec<M>, machine: &mut M) -> Result<Offs
     while next < end {
         check(spec)?;
         let chunk = replica.read_bytes(next, CHUNK_BYTES).await?;
-        let before = next;
+        if chunk.is_empty() {
+            // The log ends in offsets without records.
+            break;
+        }
         for batch in records::split(&chunk) {
             let batch = batch.map_err(|error| corrupt(replica, &error))?;
             next = batch.header().next_offset();
             apply(&batch, machine).map_err(|error| corrupt(replica, &error))?;
         }
-        if next == before {
-            return Err(ErrorCode::CorruptMessage);
-        }
         tokio::task::yield_now().await;
     }
     let view = replica.view().await?;
     let mut pause_ms = COMMIT_CHECK_MS.0;
-    while view.high_watermark() < end {
+    while view.high_watermark() < next.min(end) {
         check(spec)?;
         tokio::time::sleep(Duration::from_millis(pause_ms)).await;
         pause_ms = (pause_ms * 2).min(COMMIT_CHECK_MS.1);

@@ -15,7 +15,7 @@ impl<M: Machine> Shard<M> {
             match deleted.and_then(|deleted| deleted.map_err(|error| error.code())) {
                 Ok(start) => metrics.pruned(&replica.name, start),
                 Err(code) => {
-                    tracing::debug!(partition = %replica.name, ?code, "redundant records stay for now");
+                    tracing::warn!(partition = %replica.name, %code, "redundant records stay for now");
                 }
             }
         });

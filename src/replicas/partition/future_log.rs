@@ -232,6 +232,7 @@ fn append(
         if !bytes.is_empty() {
             log.append_as_follower(&bytes, NONE, now)?;
         }
+        log.skip_to(source.behind_gap(log.log_end_offset()).min(up_to), now)?;
     }
     log.set_high_watermark(source.high_watermark().min(log.log_end_offset()));
     log.delete_records(start.min(log.view().high_watermark()))?;

@@ -45,6 +45,9 @@ impl Replica {
     /// `UNKNOWN_LEADER_EPOCH`, `NOT_LEADER_OR_FOLLOWER`: see `Machine::fetched`.
     pub fn follower_fetched(&self, progress: &Progress, now: Millis) -> Result<bool, ErrorCode> {
         let limits = self.settings().replication;
+        // No batch would lead it to the end of a log that ends in a gap, and it would never be in sync.
+        let log_end = self.shared_view().behind_gap(progress.log_end);
+        let progress = &Progress { log_end, ..*progress };
         let (proposes, can_commit) = {
             let mut machine = self.machine.lock();
             let proposes = machine.fetched(progress, now)?;

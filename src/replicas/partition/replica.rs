@@ -355,7 +355,8 @@ impl Replica {
         answer.await.map_err(|_| ErrorCode::NotLeaderOrFollower)
     }
 
-    /// Reads whole batches from the one with `from` on: at least one, otherwise at most `max_bytes`.
+    /// Reads whole batches from the one with `from` on: at least one, otherwise at most `max_bytes`. Nothing if the
+    /// log has no more records.
     ///
     /// # Errors
     /// As for [`Replica::view`], and `OFFSET_OUT_OF_RANGE`.
@@ -366,6 +367,9 @@ impl Replica {
             ErrorCode::CorruptMessage => self.report_damage(from, &error),
             code => code,
         })?;
-        found.to_vec().map(Bytes::from).map_err(|_| ErrorCode::KafkaStorageError)
+        found.to_vec().map(Bytes::from).map_err(|error| {
+            tracing::error!(partition = %self.name, %error, "the log cannot be read");
+            ErrorCode::KafkaStorageError
+        })
     }
 }

@@ -67,9 +67,10 @@ pub fn decode<T>(bytes: &[u8], entry: impl Fn(&[&str]) -> Option<T>) -> Result<V
     }
 }
 
-/// Reads the offsets in `path`. A missing file has none.
+/// Reads the offsets in `path`. A missing file has none, and neither has an empty one, as Kafka creates it.
 pub fn read(files: &dyn Files, path: &Path) -> Result<Offsets, Error> {
     let bytes = match files.read(path) {
+        Ok(bytes) if bytes.is_empty() => return Ok(Offsets::new()),
         Ok(bytes) => bytes,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Offsets::new()),
         Err(error) => return Err(Error::io(path.display())(error)),
@@ -109,6 +110,8 @@ mod tests {
         files.create_dir(Path::new("/d")).unwrap();
         let path = Path::new("/d/recovery");
         assert_eq!(read(&files, path).unwrap(), Offsets::new());
+        files.create(path).unwrap();
+        assert_eq!(read(&files, path).unwrap(), Offsets::new(), "as Kafka creates it");
         let offsets: Offsets =
             [(TopicPartition::new("b", 0), 7), (TopicPartition::new("a", 11), 1 << 40)]
                 .into_iter()
@@ -121,8 +124,7 @@ mod tests {
 
     #[test]
     fn nonsense_is_refused() {
-        for text in ["", "1\n0\n", "0\n", "0\n1\n", "0\n0\na 0 1\n", "0\n1\na b 1\n", "0\n1\na 1\n"]
-        {
+        for text in ["1\n0\n", "0\n", "0\n1\n", "0\n0\na 0 1\n", "0\n1\na b 1\n", "0\n1\na 1\n"] {
             let files = MemoryFiles::new();
             files.create_dir(Path::new("/d")).unwrap();
             files.create(Path::new("/d/x")).unwrap().write_at(text.as_bytes(), 0).unwrap();

@@ -149,7 +149,6 @@ impl Log {
         }
         self.buffer.batches = batches;
         segment.set_newest(self.active.newest);
-        segment.set_size(position);
         // The producers come behind the indexes: `keep` gives the last stable offset after each end, which goes into
         // the entry.
         let completed = self.producers.keep();
@@ -158,6 +157,8 @@ impl Log {
             // The file may be a new one.
             self.unsynced.names_changed();
         }
+        // Behind the entries: a reader that compares them with the batches must find one for each marker.
+        segment.set_size(position);
         self.publish_unstable();
         Ok(())
     }

@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 
 use parking_lot::RwLock;
 
-use super::files::Files;
+use super::files::{Files, read_exact_at};
 use crate::error::is_shortage;
 use crate::types::Millis;
 
@@ -164,7 +164,22 @@ impl<E: IndexEntry> Index<E> {
         Ok((question(&state.entries), grown))
     }
 
-    /// The newest entry.
+    /// The last entry of the file, without reading the others. Like any entry, it may be wrong.
+    pub fn peek_last(&self, files: &dyn Files, path: &Path) -> io::Result<Option<E>> {
+        if self.len().is_none()
+            && let Ok(file) = files.open(path)
+            && let Some(last) = (file.len()? / E::SIZE as u64).checked_sub(1)
+        {
+            let mut bytes = vec![0; E::SIZE];
+            read_exact_at(&*file, &mut bytes, last * E::SIZE as u64)?;
+            if let Some(entry) = E::decode(&bytes) {
+                return Ok(Some(entry));
+            }
+        }
+        self.last(files, path)
+    }
+
+    /// The newest entry. The others do not stay in memory for it, because no cache would know of them.
     pub fn last(&self, files: &dyn Files, path: &Path) -> io::Result<Option<E>> {
         let state = self.0.read();
         if state.stored.is_some() {
@@ -173,7 +188,10 @@ impl<E: IndexEntry> Index<E> {
         drop(state);
         let mut state = self.0.write();
         state.load(files, path)?;
-        Ok(state.last)
+        let last = state.last;
+        drop(state);
+        self.rest();
+        Ok(last)
     }
 
     /// Appends an entry. It is written to the file later, and kept in memory while the disk is full. An entry that does
@@ -386,7 +404,9 @@ mod tests {
         index.store(&files, path).unwrap();
         assert_eq!(files.len(path).unwrap(), 8_000);
         let again = Index::<OffsetEntry>::resting();
+        assert_eq!(again.peek_last(&files, path).unwrap(), Some(entry(1_000)));
         assert_eq!(again.last(&files, path).unwrap(), Some(entry(1_000)));
+        assert!(again.guard().is_empty(), "the last entry keeps no others in memory");
         again.keep_while(&files, path, |entry| entry.offset < 500).unwrap();
         again.push(&files, || path.into(), OffsetEntry { offset: 501, position: 60_000 }).unwrap();
         again.store(&files, path).unwrap();

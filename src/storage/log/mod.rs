@@ -175,6 +175,9 @@ mod rewrite;
 // Cuts a log at its end.
 mod truncate;
 
+// Offsets without records at the end of a log.
+mod final_gap;
+
 // Deletes from the front: by time, by size, by request.
 pub mod retention;
 

@@ -85,9 +85,27 @@ impl Log {
             // If this fails, the first append repeats it.
             or_later(log.assign_epoch(epoch, log.log_end_offset()))?;
         }
-        log.publish_all(options.high_watermark);
+        if !log.epochs_stored {
+            // A flush would vouch for the old file, and the next start would believe it.
+            or_later(log.store_epochs())?;
+        }
+        if log.active.segment.size() == 0 {
+            log.find_final_gap();
+        }
+        log.publish_all(log.first_high_watermark(options));
         log.assert_sound();
         Ok(log)
+    }
+
+    /// The high watermark of the checkpoint, unless a power failure has taken committed records. Records that a
+    /// truncation has removed may be back in their place then, so a follower serves only synced ones until its leader
+    /// has answered. A leader's records count in any case, and it may have to wait long for followers.
+    fn first_high_watermark(&self, options: &OpenOptions) -> Offset {
+        let has_lost = options.high_watermark > self.log_end_offset() || self.gap.is_some();
+        match has_lost && options.owner.leader_epoch.is_none() {
+            true => options.high_watermark.min(self.recovery_point()),
+            false => options.high_watermark,
+        }
     }
 
     /// Whether the log is like a new one: it can be dropped, and opening it again gives the same.

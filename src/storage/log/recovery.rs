@@ -26,12 +26,12 @@ use std::sync::Arc;
 
 use super::OpenOptions;
 use super::epochs::{self, Epochs};
-use super::files::remove_if_there;
+use super::files::{Durability, remove_if_there, replace};
 use super::making;
 use super::names;
 use super::old_format;
 use super::open::or_later;
-use super::producers::{Marker, Producers, marker};
+use super::producers::{Marker, Producers, marker, snapshot};
 use super::rebuild::rebuild_producers;
 use super::rewrite::rewrite;
 use super::scan::{Bad, Found, Scanner};
@@ -41,7 +41,7 @@ use super::tidy;
 use super::txn_index::AbortedTxn;
 use crate::encryption::{is_encrypted, key_id};
 use crate::error::Error;
-use crate::types::{NONE, Offset, TopicId, TopicPartition};
+use crate::types::{Millis, NONE, Offset, TopicId, TopicPartition};
 
 /// The content of a directory.
 pub(super) struct Loaded {
@@ -72,7 +72,7 @@ pub(super) fn load(
 ) -> Result<Loaded, Error> {
     let Some(found) = tidy::tidy(place)? else { return making::make(place, at, options) };
     let segments = existing_segments(place, &found.logs)?;
-    let (epochs, epochs_sound) = read_epochs(place, &segments)?;
+    let (epochs, epochs_sound) = read_epochs(place, &segments, found.has_epochs)?;
     let mut loading = Loading {
         place,
         settings,
@@ -112,7 +112,7 @@ pub(super) fn load(
     } else {
         options.recovery_point.min(log_end_offset)
     };
-    let epochs_stored = epochs_sound && found.has_epochs && before == epochs;
+    let epochs_stored = epochs_sound && before == epochs;
     // A node may have ten thousand partitions.
     segments.iter().for_each(|segment| segment.close_file());
     Ok(Loaded {
@@ -149,29 +149,40 @@ fn existing_segments(
     Ok(segments)
 }
 
-/// The leader epochs: from their file (true), or from the batches if the file is damaged (false).
-fn read_epochs(place: &Place, segments: &[Arc<Segment>]) -> Result<(Epochs, bool), Error> {
-    match epochs::read(&*place.files, &place.dir()) {
-        Err(Error::Corrupt(what)) => {
-            tracing::warn!(%what, "rebuilding the leader epochs from the batches");
-            let mut epochs = Epochs::default();
-            for segment in segments {
-                let file = segment.file()?;
-                let mut scanner =
-                    Scanner::headers(&*file, 0, segment.size(), segment.base_offset());
-                // Recovery deals with damaged batches later.
-                while let Ok(Some(found)) = scanner.next_header() {
-                    let (epoch, start) =
-                        (found.header.partition_leader_epoch, found.header.base_offset);
-                    if epochs.latest().is_none_or(|latest| latest.epoch < epoch) {
-                        epochs.assign(epoch, start);
-                    }
+/// The leader epochs: from their file (true), or from the batches if the file is missing, empty or damaged (false).
+fn read_epochs(
+    place: &Place,
+    segments: &[Arc<Segment>],
+    has_file: bool,
+) -> Result<(Epochs, bool), Error> {
+    let why = match epochs::read(&*place.files, &place.dir()) {
+        Err(Error::Corrupt(what)) => what,
+        Ok(_) if !has_file => format!("{} has no file of them", place.dir().display()),
+        other => return Ok((other?, true)),
+    };
+    let mut epochs = Epochs::default();
+    for segment in segments.iter().filter(|segment| segment.size() > 0) {
+        let file = segment.file()?;
+        let mut scanner = Scanner::headers(&*file, 0, segment.size(), segment.base_offset());
+        loop {
+            let header = match scanner.next_header() {
+                Ok(Some(found)) => found.header,
+                Err(Bad::Io(error)) => {
+                    return Err(Error::io(segment.path(names::LOG).display())(error));
                 }
+                // Recovery deals with damaged batches later.
+                Ok(None) | Err(_) => break,
+            };
+            if epochs.latest().is_none_or(|latest| latest.epoch < header.partition_leader_epoch) {
+                epochs.assign(header.partition_leader_epoch, header.base_offset);
             }
-            Ok((epochs, false))
         }
-        other => Ok((other?, true)),
     }
+    // Kafka leaves the file empty as long as a log has no records.
+    if epochs.latest().is_some() {
+        tracing::warn!(%why, "the leader epochs are rebuilt from the batches");
+    }
+    Ok((epochs, false))
 }
 
 struct Loading<'a> {
@@ -193,6 +204,8 @@ struct Checked {
     next_offset: Offset,
     /// Where records may be missing between two batches.
     gap: Option<Offset>,
+    /// The transactions that the sound batches abort.
+    aborted: Vec<AbortedTxn>,
     /// The reason why the sound batches end before the file does.
     bad: Option<String>,
 }
@@ -208,12 +221,42 @@ impl Loading<'_> {
         };
         let lacking =
             |segment: &&Arc<Segment>| bases.contains(&segment.base_offset()) && segment.size() > 0;
-        for segment in self.segments.iter().take(tail).filter(lacking) {
+        let lacking: Vec<_> = self.segments.iter().take(tail).filter(lacking).cloned().collect();
+        for segment in &lacking {
             tracing::warn!(path = %segment.path(names::LOG).display(), "rebuilding a missing index");
+            // First: once the other indexes are back, nothing says that this one may be lost.
+            if self.place.files.len(&segment.path(names::TXN_INDEX)).is_err() {
+                self.restore_snapshot(segment.base_offset())?;
+                segment.suspect_aborted()?;
+                segment.aborted()?;
+            }
             segment.clear_indexes();
             self.index_closed(segment, 0, segment.base_offset())?;
+            // The next start believes files that exist, and a flush may be days away.
+            or_later(segment.sync_indexes())?;
         }
         Ok(())
+    }
+
+    /// Writes the producers' snapshot at the beginning of a segment, if it is missing and earlier segments tell it.
+    fn restore_snapshot(&mut self, offset: Offset) -> Result<(), Error> {
+        let first = self.segments.first().map_or(offset, |first| first.base_offset());
+        if first == offset || self.snapshots.contains(&offset) {
+            return Ok(());
+        }
+        let (place, snapshots) = (self.place, &mut self.snapshots);
+        let (range, now) = (first..offset, self.options.now);
+        let producers =
+            match rebuild_producers(place, &self.segments, snapshots, range, Millis::MAX, now) {
+                // Readers report the damaged batch.
+                Err(Error::Corrupt(_)) => return Ok(()),
+                producers => producers?,
+            };
+        let path = place.dir().join(names::file(offset, names::SNAPSHOT));
+        let bytes = snapshot::encode(producers.active());
+        let written = replace(&*place.files, &path, &bytes, Durability::Content);
+        snapshots.extend(written.is_ok().then_some(offset));
+        or_later(written.map_err(Error::io(path.display())))
     }
 
     /// The index of the segment with `offset`.
@@ -314,11 +357,11 @@ impl Loading<'_> {
                 segment.clear_indexes();
             }
             let size = segment.size();
-            // The check adds the transactions above `offset` again.
-            segment.truncate_aborted(offset)?;
             // An earlier process may have written the file without a sync.
             segment.doubt_aborted();
             let checked = self.check(&segment, position, offset, producers, epochs, true)?;
+            segment.suspect_aborted()?;
+            segment.replace_aborted(offset, &checked.aborted)?;
             if self.options.reopened
                 && let Err(error) = rewrite(&segment, position)
             {
@@ -339,15 +382,19 @@ impl Loading<'_> {
                 continue;
             };
             tracing::warn!(path = %segment.path(names::LOG).display(), offset, %why, "the log ends here");
-            let (kept, is_trusted) = (segment.size(), offset <= self.options.recovery_point);
-            segment.cut(kept, is_trusted)?;
-            if is_trusted {
-                segment.sync_aborted()?;
+            let kept = segment.size();
+            // Durably, like any truncation.
+            segment.cut(kept, true)?;
+            if offset <= self.options.recovery_point {
+                or_later(segment.sync_aborted().map_err(Error::from))?;
             }
             segment.verified().cut(kept);
             tracing::info!(bytes = size - kept, "cut off what is not sound");
             let gone = self.segments.split_off(at + 1);
             self.remove(&gone)?;
+            if !gone.is_empty() {
+                or_later(self.place.files.fsync_dir(&self.place.dir()).map_err(Error::from))?;
+            }
             break;
         }
         Ok(offset)
@@ -360,8 +407,8 @@ impl Loading<'_> {
     }
 
     /// Reads the batches of `segment` from `position` on, with offsets of at least `offset`. Adds them to the indexes,
-    /// producers and epochs, and to the aborted transactions if the producers are `whole`. The segment's size becomes
-    /// that of its sound batches.
+    /// producers and epochs. With `may_cut`, the caller cuts off what is not sound. The segment's size becomes that of
+    /// its sound batches.
     fn check(
         &self,
         segment: &Arc<Segment>,
@@ -369,15 +416,15 @@ impl Loading<'_> {
         offset: Offset,
         producers: &mut Producers,
         epochs: &mut Epochs,
-        whole: bool,
+        may_cut: bool,
     ) -> Result<Checked, Error> {
         let file = segment.file()?;
-        let mut newest = segment.newest()?;
+        let mut newest = segment.indexed_newest()?;
         let mut next_offset = offset.max(segment.base_offset());
         let mut since_index = 0;
         let mut scanner = Scanner::batches(&*file, position, segment.size(), next_offset);
         let mut end = position;
-        let (mut last_epoch, mut gap) = (NONE, None);
+        let (mut last_epoch, mut gap, mut aborted) = (NONE, None, Vec::new());
         let bad = loop {
             let (found, marker) = match self.next_sound(&mut scanner, segment.base_offset()) {
                 Ok(Some(found)) => found,
@@ -386,7 +433,7 @@ impl Loading<'_> {
                     return Err(Error::io(segment.path(names::LOG).display())(error));
                 }
                 Err(_)
-                    if whole
+                    if may_cut
                         && old_format::is_record(&*file, scanner.position(), segment.size())? =>
                 {
                     return Err(old_format::refusal(segment));
@@ -405,10 +452,8 @@ impl Loading<'_> {
                 gap = gap.or_else(|| self.missing(next_offset, header.base_offset));
             }
             if header.has_producer_id() {
-                let ended = producers.replay(header, marker).filter(|_| whole);
-                if let Some(entry) = ended.and_then(|(txn, stable)| AbortedTxn::of(&txn, stable)) {
-                    segment.append_aborted(entry)?;
-                }
+                let ended = producers.replay(header, marker);
+                aborted.extend(ended.and_then(|(txn, stable)| AbortedTxn::of(&txn, stable)));
             }
             // As in an append, the first batch with the newest timestamp counts.
             if header.max_timestamp > newest.timestamp {
@@ -428,7 +473,7 @@ impl Loading<'_> {
         segment.set_newest(newest);
         segment.set_size(end);
         segment.verified().note(position, end);
-        Ok(Checked { next_offset, gap, bad })
+        Ok(Checked { next_offset, gap, aborted, bad })
     }
 
     /// The next batch with a correct crc, and its marker if it is one.

@@ -17,7 +17,7 @@ use super::names::{
     self, CLEANED, DELETED, ENCRYPTION_KEYS, INDEX, LEADER_EPOCHS, LOG, SEGMENT_SUFFIXES, SNAPSHOT,
     SWAP, TIME_INDEX, leading_offset,
 };
-use super::scan::Scanner;
+use super::scan::{Bad, Scanner};
 use super::segment::Place;
 use crate::error::Error;
 use crate::types::Offset;
@@ -46,6 +46,10 @@ pub(super) fn tidy(place: &Place) -> Result<Option<Found>, Error> {
         finish(place, &names)?;
         names = list(place)?;
     }
+    // A file of a segment was being replaced. Nothing else would remove the new one with its segment.
+    let is_half =
+        |name: &&String| [".txnindex.tmp", ".snapshot.tmp"].iter().any(|end| name.ends_with(end));
+    names.iter().filter(is_half).try_for_each(|name| remove(place, name))?;
     if names.contains(ENCRYPTION_KEYS) {
         place.data_keys.found();
     }
@@ -135,10 +139,14 @@ fn end_of(place: &Place, name: &str, base: Offset) -> Result<Offset, Error> {
     let file = place.files.open(&path).map_err(Error::io(path.display()))?;
     let mut scanner = Scanner::headers(&*file, 0, file.len()?, base);
     let mut end = base;
-    while let Ok(Some(found)) = scanner.next_header() {
-        end = found.header.next_offset();
+    loop {
+        match scanner.next_header() {
+            Ok(Some(found)) => end = found.header.next_offset(),
+            // With too low an end, old segments would stay beside the new one.
+            Err(Bad::Io(error)) => return Err(Error::io(path.display())(error)),
+            Ok(None) | Err(_) => return Ok(end),
+        }
     }
-    Ok(end)
 }
 
 /// Keeps the producers' snapshots at the beginning of a segment, and the newest one if it is not below the last

@@ -5,6 +5,9 @@
 //! snapshots, producers. So a crash in between leaves too many records and no gap; after the restart the leader's
 //! epochs lead to the same truncation again. The owner then has the lower recovery point checkpointed
 //! ([`super::manager::LogManager::truncated`]).
+//!
+//! A truncation is synced before other records take the offsets. Otherwise a power failure could bring the removed
+//! ones back, below a high watermark that has passed the others.
 
 use std::sync::Arc;
 
@@ -65,7 +68,7 @@ impl Log {
         self.publish_end(offset);
         let is_trusted = offset <= self.recovery_point();
         let cut = || -> Result<(), Error> {
-            last.cut(size, is_trusted)?;
+            last.cut(size, true)?;
             last.truncate_indexes(offset)?;
             last.set_newest(newest);
             if is_trusted {
@@ -73,12 +76,11 @@ impl Log {
             }
             Ok(())
         };
-        let given_up =
-            self.give_up(&gone, now).and_then(|()| match is_trusted && !gone.is_empty() {
-                // After a power loss the later segments could be back, and the records before them not.
-                true => self.place.files.fsync_dir(&self.dir()).map_err(Error::from),
-                false => Ok(()),
-            });
+        let given_up = self.give_up(&gone, now).and_then(|()| match !gone.is_empty() {
+            // After a power loss the later segments could be back, and the records before them not.
+            true => self.place.files.fsync_dir(&self.dir()).map_err(Error::from),
+            false => Ok(()),
+        });
         let cut = given_up.and_then(|()| cut()).and_then(|()| self.reload(offset, producers));
         if cut.is_err() {
             self.fail();
@@ -117,6 +119,7 @@ impl Log {
         }
         self.producers = producers;
         self.load_active()?;
+        self.find_final_gap();
         self.publish_all(self.view.high_watermark());
         Ok(())
     }
@@ -154,11 +157,12 @@ impl Log {
         self.publish_end(offset);
         self.truncations += 1;
         self.gap = None;
+        self.view.set_final_gap(0..0);
         self.view.set_recovery_point(self.recovery_point().min(offset));
         self.producers.clear();
         self.change_epochs(|epochs| epochs.clear());
         self.store_epochs()?;
         self.publish_all(self.view.high_watermark());
-        Ok(())
+        Ok(self.place.files.fsync_dir(&self.dir())?)
     }
 }

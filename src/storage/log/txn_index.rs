@@ -5,23 +5,25 @@
 //! ```
 //!
 //! The file is written when a transaction aborts, which is rare; a segment without aborted transactions has none. It
-//! has no checksum: when a process first needs it, it compares the entries with the segment's batches, and rebuilds
-//! them if the two differ.
+//! has no checksum. So the first reader of a process compares the entries with the segment's batches, and replaces the
+//! file if the two differ. The writer never waits for that comparison, and changes only the end of the file: an entry
+//! that is synced and right stays on the disk, whenever the power fails.
 //!
 //! A consumer that reads the offsets `a` to `b` needs every entry with a first offset below `b` and a last offset of
 //! `a` or above. It may stop at an entry whose last stable offset is `b` or above: when that marker was written, no
 //! older transaction was open, so no later marker ends one that began before `b`. This is the purpose of the fourth
 //! field.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use parking_lot::RwLock;
 
-use super::files::Files;
+use super::files::{Durability, Files, replace};
 use super::producers::CompletedTxn;
 use crate::error::is_shortage;
 use crate::types::Offset;
@@ -76,189 +78,249 @@ impl AbortedTxn {
     }
 }
 
-/// The index of one segment, read when it is first needed.
-#[derive(Debug)]
-pub struct TxnIndex {
-    entries: RwLock<Option<Arc<Vec<AbortedTxn>>>>,
-    /// The number of entries in the file. Changed under the lock on `entries`. It is lower than the number in memory
-    /// only if the disk was full: the next sync writes the rest. If the process ends before that, the next one rebuilds
-    /// the file.
-    stored: AtomicUsize,
-    /// Whether the file was changed since the last sync.
+/// The aborted transactions according to the first batches of a segment.
+#[derive(Debug, Default)]
+pub(super) struct Evidence {
+    pub(super) entries: Vec<AbortedTxn>,
+    /// The offset behind these batches.
+    pub(super) until: Offset,
+    /// Whether they are all that the segment had. Otherwise a damaged one follows.
+    pub(super) is_complete: bool,
+    /// Whether the transactions are known that were open when the segment began.
+    pub(super) knows_beginning: bool,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// Whether the file was read.
+    is_loaded: bool,
+    /// By their last offsets.
+    entries: Arc<Vec<AbortedTxn>>,
+    /// How many of the first entries are from the file, as long as it was not compared with the batches.
+    unchecked: Option<usize>,
+    /// How many of the first entries are in the file. Fewer than all only if the disk was full.
+    stored: usize,
+    /// Whether the file may have other bytes behind them.
+    has_rest: bool,
+    /// Counts truncations. Batches that were read before one are no evidence after it.
+    truncations: u64,
+}
+
+impl State {
+    /// Lets `new` follow the first `kept` entries. Those that are there already are not written again.
+    fn splice(&mut self, kept: usize, new: &[AbortedTxn]) {
+        let same = self.entries[kept..].iter().zip(new).take_while(|(old, new)| old == new).count();
+        self.unchecked = self.unchecked.map(|unchecked| unchecked.min(kept));
+        self.has_rest |= self.stored > kept + same;
+        self.stored = self.stored.min(kept + same);
+        let entries = Arc::make_mut(&mut self.entries);
+        entries.truncate(kept + same);
+        entries.extend_from_slice(&new[same..]);
+    }
+
+    fn is_stored(&self) -> bool {
+        self.stored == self.entries.len() && !self.has_rest
+    }
+
+    /// Makes the end of the file agree with the entries.
+    fn store(&mut self, files: &dyn Files, path: &Path) -> io::Result<()> {
+        if self.is_stored() {
+            return Ok(());
+        }
+        let file = if self.stored == 0 { files.create(path)? } else { files.open(path)? };
+        let position = (self.stored * SIZE) as u64;
+        if self.has_rest && self.stored > 0 {
+            file.truncate(position)?;
+        }
+        if self.stored < self.entries.len() {
+            // A write that fails may leave a part of itself.
+            self.has_rest = true;
+            file.write_at(&encode(&self.entries[self.stored..]), position)?;
+        }
+        (self.stored, self.has_rest) = (self.entries.len(), false);
+        Ok(())
+    }
+
+    /// The entries, corrected by the batches. Where the batches say nothing, the file is believed.
+    fn corrected(&self, evidence: &Evidence) -> Vec<AbortedTxn> {
+        let unchecked = self.unchecked.unwrap_or(0);
+        let stays = |(at, entry): &(usize, &AbortedTxn)| match entry.last_offset < evidence.until {
+            true => !evidence.knows_beginning,
+            false => *at >= unchecked || !evidence.is_complete,
+        };
+        let staying = self.entries.iter().enumerate().filter(stays);
+        let mut all: BTreeMap<_, _> = staying.map(|(_, one)| (one.last_offset, *one)).collect();
+        for found in &evidence.entries {
+            let covers = |known: &AbortedTxn| {
+                known.producer_id == found.producer_id && known.first_offset <= found.first_offset
+            };
+            if evidence.knows_beginning {
+                all.insert(found.last_offset, *found);
+            } else if !all.get(&found.last_offset).is_some_and(covers) {
+                // An older transaction may have been open, so no reader may stop at this entry.
+                all.insert(found.last_offset, AbortedTxn { last_stable_offset: 0, ..*found });
+            }
+        }
+        all.into_values().collect()
+    }
+}
+
+fn encode(entries: &[AbortedTxn]) -> Vec<u8> {
+    entries.iter().flat_map(AbortedTxn::encode).collect()
+}
+
+/// The entries in a file, up to the first invalid one.
+fn parse(bytes: &[u8]) -> Vec<AbortedTxn> {
+    let mut entries: Vec<AbortedTxn> = Vec::new();
+    for entry in bytes.chunks_exact(SIZE).map_while(AbortedTxn::decode) {
+        if entries.last().is_some_and(|last| last.last_offset >= entry.last_offset) {
+            break;
+        }
+        entries.push(entry);
+    }
+    entries
+}
+
+/// The index of one segment. It must be loaded before it is changed.
+#[derive(Debug, Default)]
+pub(super) struct TxnIndex {
+    state: RwLock<State>,
+    /// Whether the file was changed since the last sync, or is to be changed.
     dirty: AtomicBool,
 }
 
-/// The aborted transactions according to the batches of a segment, given those of its file (none if there is no file);
-/// none if the batches do not say.
-pub type Truth<'a> = &'a dyn Fn(Option<&[AbortedTxn]>) -> io::Result<Option<Vec<AbortedTxn>>>;
-
 impl TxnIndex {
     /// The index of a new segment.
-    pub fn empty() -> Self {
+    pub(super) fn empty() -> Self {
         Self::of(Arc::default())
     }
 
-    /// An index whose file is read when it is needed.
-    pub fn resting() -> Self {
-        Self {
-            entries: RwLock::new(None),
-            stored: AtomicUsize::new(0),
-            dirty: AtomicBool::new(false),
+    /// The index of a segment whose file has these entries, which are right.
+    pub(super) fn of(entries: Arc<Vec<AbortedTxn>>) -> Self {
+        let state = State { is_loaded: true, stored: entries.len(), entries, ..State::default() };
+        Self { state: RwLock::new(state), ..Self::default() }
+    }
+
+    pub(super) fn is_loaded(&self) -> bool {
+        self.state.read().is_loaded
+    }
+
+    /// Takes the content of the file, unless another thread was faster. Without a file there is nothing to compare.
+    pub(super) fn load(&self, bytes: Option<&[u8]>) {
+        let mut state = self.state.write();
+        if !std::mem::replace(&mut state.is_loaded, true)
+            && let Some(bytes) = bytes
+        {
+            state.entries = Arc::new(parse(bytes));
+            state.stored = state.entries.len();
+            state.unchecked = Some(state.stored);
+            state.has_rest = bytes.len() != state.stored * SIZE;
         }
     }
 
-    /// The index of a segment whose file has these entries.
-    pub fn of(entries: Arc<Vec<AbortedTxn>>) -> Self {
-        let stored = AtomicUsize::new(entries.len());
-        Self { entries: RwLock::new(Some(entries)), stored, ..Self::resting() }
+    /// All entries, if they are known to be right and nobody is changing the file. Never waits.
+    pub(super) fn known(&self) -> Option<Arc<Vec<AbortedTxn>>> {
+        let state = self.state.try_read()?;
+        (state.is_loaded && state.unchecked.is_none()).then(|| state.entries.clone())
     }
 
-    /// All entries, where they are in memory.
-    pub fn known(&self) -> Option<Arc<Vec<AbortedTxn>>> {
-        self.entries.read().clone()
+    /// All entries, if they are known to be right. Otherwise the number of truncations, for [`TxnIndex::correct`].
+    pub(super) fn checked(&self) -> Result<Arc<Vec<AbortedTxn>>, u64> {
+        let state = self.state.read();
+        if state.unchecked.is_none() { Ok(state.entries.clone()) } else { Err(state.truncations) }
     }
 
-    /// All entries, by their last offset. If the file contradicts the batches, it is rebuilt.
-    pub fn entries(
+    /// Whether the batches would change no entry.
+    pub(super) fn agrees_with(&self, evidence: &Evidence) -> bool {
+        let state = self.state.read();
+        state.corrected(evidence) == *state.entries
+    }
+
+    /// Corrects the entries by batches that were read after so many `truncations`, and replaces a wrong file. Does
+    /// nothing after another truncation. Waits for the disk.
+    pub(super) fn correct(
+        &self,
+        files: &dyn Files,
+        path: Option<&Path>,
+        truncations: u64,
+        evidence: &Evidence,
+    ) {
+        let mut state = self.state.write();
+        if state.truncations != truncations {
+            return;
+        }
+        let entries = state.corrected(evidence);
+        state.splice(0, &entries);
+        state.unchecked = None;
+        let Some(path) = path.filter(|_| !state.is_stored()) else { return };
+        tracing::info!(path = %path.display(), "rebuilding the index of aborted transactions from the batches");
+        match replace(files, path, &encode(&entries), Durability::All) {
+            Ok(()) => (state.stored, state.has_rest) = (entries.len(), false),
+            // Readers get the right entries all the same, and the next process compares again.
+            Err(error) => {
+                tracing::warn!(path = %path.display(), %error, "a wrong index of aborted transactions stays");
+                state.has_rest = true;
+                self.doubt();
+            }
+        }
+    }
+
+    /// Appends the entry of the newest marker, also to the file.
+    pub(super) fn append(&self, files: &dyn Files, path: &Path, new: AbortedTxn) -> io::Result<()> {
+        self.change(&mut self.state.write(), files, path, new.last_offset, &[new])
+    }
+
+    /// Replaces the transactions that ended at `offset` or later by `new`, also in the file. `is_all`: the segment has
+    /// no records below `offset`, so nothing is left to compare.
+    pub(super) fn replace_from(
         &self,
         files: &dyn Files,
         path: &Path,
-        truth: Truth<'_>,
-    ) -> io::Result<Arc<Vec<AbortedTxn>>> {
-        if let Some(entries) = self.known() {
-            return Ok(entries);
-        }
-        let mut kept = self.entries.write();
-        if let Some(entries) = &*kept {
-            return Ok(entries.clone());
-        }
-        let bytes = match files.read(path) {
-            Ok(bytes) => bytes,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                let entries = truth(None)?.unwrap_or_default();
-                return Ok(kept.insert(Arc::new(entries)).clone());
-            }
-            Err(error) => return Err(error),
-        };
-        let found = Self::parse(&bytes);
-        let entries = match truth(Some(&found))? {
-            Some(true_entries) if true_entries != found || bytes.len() != found.len() * SIZE => {
-                tracing::info!(path = %path.display(), "rebuilding the index of aborted transactions from the batches");
-                self.write(files, path, &true_entries)?;
-                true_entries
-            }
-            _ => {
-                self.stored.store(found.len(), Ordering::Release);
-                found
-            }
-        };
-        Ok(kept.insert(Arc::new(entries)).clone())
-    }
-
-    /// The entries in a file, up to the first invalid one.
-    fn parse(bytes: &[u8]) -> Vec<AbortedTxn> {
-        let mut entries: Vec<AbortedTxn> = Vec::new();
-        for entry in bytes.chunks_exact(SIZE).map_while(AbortedTxn::decode) {
-            if entries.last().is_some_and(|last| last.last_offset >= entry.last_offset) {
-                break;
-            }
-            entries.push(entry);
-        }
-        entries
-    }
-
-    /// Writes the `entries` that are not in the file yet, as far as there is room. The caller holds the lock.
-    fn write(&self, files: &dyn Files, path: &Path, entries: &[AbortedTxn]) -> io::Result<()> {
-        self.dirty.store(true, Ordering::Release);
-        let stored = self.stored.load(Ordering::Acquire);
-        let lacking = entries.get(stored..).unwrap_or_default();
-        let bytes: Vec<u8> = lacking.iter().flat_map(AbortedTxn::encode).collect();
-        let file = if stored == 0 { files.create(path)? } else { files.open(path)? };
-        match file.write_at(&bytes, (stored * SIZE) as u64) {
-            Err(error) if is_shortage(&error) => return Ok(()),
-            written => written?,
-        }
-        self.stored.store(entries.len(), Ordering::Release);
-        Ok(())
-    }
-
-    /// Appends an entry, also to the file. An entry that exists is ignored.
-    pub fn append(
-        &self,
-        files: &dyn Files,
-        path: &Path,
-        truth: Truth<'_>,
-        entry: AbortedTxn,
+        (offset, is_all): (Offset, bool),
+        new: &[AbortedTxn],
     ) -> io::Result<()> {
-        let entries = self.entries(files, path, truth)?;
-        if entries.last().is_some_and(|last| last.last_offset >= entry.last_offset) {
-            return Ok(());
-        }
-        let mut entries = Arc::unwrap_or_clone(entries);
-        entries.push(entry);
-        let mut kept = self.entries.write();
-        self.write(files, path, &entries)?;
-        *kept = Some(Arc::new(entries));
-        Ok(())
+        let mut state = self.state.write();
+        state.truncations += 1;
+        state.unchecked = state.unchecked.filter(|_| !is_all);
+        self.change(&mut state, files, path, if is_all { 0 } else { offset }, new)
     }
 
-    /// Removes transactions that ended at `offset` or later, also from the file.
-    pub fn truncate(
+    fn change(
         &self,
+        state: &mut State,
         files: &dyn Files,
         path: &Path,
-        truth: Truth<'_>,
-        offset: Offset,
+        from: Offset,
+        new: &[AbortedTxn],
     ) -> io::Result<()> {
-        let entries = self.entries(files, path, truth)?;
-        let kept = entries.partition_point(|entry| entry.last_offset < offset);
-        let mut known = self.entries.write();
-        let stored = self.stored.load(Ordering::Acquire).min(kept);
-        let size = (stored * SIZE) as u64;
-        match files.len(path) {
-            // A power loss may have left other bytes behind the last entry.
-            Ok(len) if len > size => {
-                self.dirty.store(true, Ordering::Release);
-                files.open(path)?.truncate(size)?;
-            }
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
+        debug_assert!(state.is_loaded, "{} would lose its entries", path.display());
+        let kept = state.entries.partition_point(|entry| entry.last_offset < from);
+        state.splice(kept, new);
+        if !state.is_stored() {
+            self.doubt();
         }
-        self.stored.store(stored, Ordering::Release);
-        if kept < entries.len() {
-            *known = Some(Arc::new(entries[..kept].to_vec()));
+        match state.store(files, path) {
+            // The next sync writes it, or fails.
+            Err(error) if is_shortage(&error) => Ok(()),
+            stored => stored,
         }
-        Ok(())
     }
 
     /// Has the next sync include the file.
-    pub fn doubt(&self) {
+    pub(super) fn doubt(&self) {
         self.dirty.store(true, Ordering::Release);
     }
 
     /// Syncs the file if it was changed. Entries that there was no room for are written first.
-    pub fn sync(&self, files: &dyn Files, path: impl FnOnce() -> PathBuf) -> io::Result<()> {
+    pub(super) fn sync(&self, files: &dyn Files, path: impl FnOnce() -> PathBuf) -> io::Result<()> {
         if !self.dirty.swap(false, Ordering::AcqRel) {
             return Ok(());
         }
         let path = path();
-        match self.complete(files, &path).and_then(|()| files.open(&path)?.fdatasync()) {
+        let stored = self.state.write().store(files, &path);
+        match stored.and_then(|()| files.open(&path)?.fdatasync()) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            Err(error) => {
-                self.dirty.store(true, Ordering::Release);
-                Err(error)
-            }
-            Ok(()) => Ok(()),
-        }
-    }
-
-    fn complete(&self, files: &dyn Files, path: &Path) -> io::Result<()> {
-        let kept = self.entries.write();
-        match &*kept {
-            Some(entries) if self.stored.load(Ordering::Acquire) < entries.len() => {
-                self.write(files, path, entries)
-            }
-            _ => Ok(()),
+            synced => synced.inspect_err(|_| self.doubt()),
         }
     }
 }
@@ -268,46 +330,77 @@ mod tests {
     use super::*;
     use crate::log::files::memory::MemoryFiles;
 
-    #[test]
-    fn entries_survive_and_can_be_cut() {
-        let files = MemoryFiles::new();
-        files.create_dir(Path::new("/d")).unwrap();
-        let path = Path::new("/d/0.txnindex");
-        let entry = |n| AbortedTxn {
+    fn entry(n: Offset) -> AbortedTxn {
+        AbortedTxn {
             producer_id: n,
             first_offset: n,
             last_offset: n * 10,
             last_stable_offset: n * 10 + 1,
-        };
-        let index = TxnIndex::empty();
-        let unknown: Truth<'_> = &|_| Ok(None);
-        (1..=3).for_each(|n| index.append(&files, path, unknown, entry(n)).unwrap());
-        index.append(&files, path, unknown, entry(2)).unwrap();
-        index.sync(&files, || path.to_owned()).unwrap();
-        assert_eq!(files.len(path).unwrap(), 3 * 34);
-        let index = TxnIndex::resting();
-        assert_eq!(*index.entries(&files, path, unknown).unwrap(), [entry(1), entry(2), entry(3)]);
-        index.truncate(&files, path, unknown, 20).unwrap();
-        assert_eq!(*index.entries(&files, path, unknown).unwrap(), [entry(1)]);
-        assert_eq!(files.len(path).unwrap(), 34);
-        let none = TxnIndex::resting().entries(&files, Path::new("/d/none"), unknown).unwrap();
-        assert!(none.is_empty());
+        }
+    }
+
+    /// An index whose file has these bytes.
+    fn loaded(bytes: &[u8]) -> (MemoryFiles, &'static Path, TxnIndex) {
+        let (files, path) = (MemoryFiles::new(), Path::new("/d/0.txnindex"));
+        files.create_dir(Path::new("/d")).unwrap();
+        files.create(path).unwrap().write_at(bytes, 0).unwrap();
+        let index = TxnIndex::default();
+        index.load(Some(bytes));
+        (files, path, index)
+    }
+
+    fn evidence(entries: &[AbortedTxn], until: Offset) -> Evidence {
+        Evidence { entries: entries.to_vec(), until, is_complete: true, knows_beginning: true }
     }
 
     #[test]
-    fn what_the_batches_do_not_bear_out_is_made_anew() {
-        let files = MemoryFiles::new();
-        files.create_dir(Path::new("/d")).unwrap();
-        let path = Path::new("/d/0.txnindex");
-        let entry =
-            AbortedTxn { producer_id: 1, first_offset: 2, last_offset: 3, last_stable_offset: 4 };
-        let truth: Truth<'_> = &|_| Ok(Some(vec![entry]));
-        for damaged in [vec![], vec![0; 34], vec![0; 7], [&entry.encode()[..], &[9; 34]].concat()] {
-            let file = files.create(path).unwrap();
-            file.truncate(0).unwrap();
-            file.write_at(&damaged, 0).unwrap();
-            assert_eq!(*TxnIndex::resting().entries(&files, path, truth).unwrap(), [entry]);
-            assert_eq!(files.read(path).unwrap(), entry.encode());
+    fn entries_are_appended_and_cut() {
+        let (files, path, index) = loaded(&[]);
+        (1..=3).for_each(|n| index.append(&files, path, entry(n)).unwrap());
+        assert_eq!(parse(&files.read(path).unwrap()), [entry(1), entry(2), entry(3)]);
+        index.replace_from(&files, path, (20, false), &[]).unwrap();
+        assert_eq!(files.read(path).unwrap(), entry(1).encode());
+    }
+
+    #[test]
+    fn entries_that_the_file_has_are_not_written_again() {
+        let (files, path, index) = loaded(&encode(&[entry(1), entry(2)]));
+        let changes = files.changes();
+        index.replace_from(&files, path, (0, true), &[entry(1), entry(2)]).unwrap();
+        assert_eq!((files.changes(), index.known().unwrap().len()), (changes, 2));
+    }
+
+    #[test]
+    fn a_wrong_file_is_replaced_and_keeps_what_was_appended_meanwhile() {
+        let far = encode(&[entry(1), entry(900)]);
+        for damaged in [vec![], vec![0; 34], vec![0; 7], far] {
+            let (files, path, index) = loaded(&damaged);
+            let truncations = index.checked().unwrap_err();
+            index.append(&files, path, entry(5)).unwrap();
+            index.correct(&files, Some(path), truncations, &evidence(&[entry(1), entry(2)], 30));
+            let right = [entry(1), entry(2), entry(5)];
+            assert_eq!(*index.known().unwrap(), right);
+            assert_eq!(files.read(path).unwrap(), encode(&right));
         }
+    }
+
+    #[test]
+    fn batches_from_before_a_truncation_are_no_evidence() {
+        let (files, path, index) = loaded(&encode(&[entry(1), entry(2)]));
+        let truncations = index.checked().unwrap_err();
+        index.replace_from(&files, path, (15, false), &[]).unwrap();
+        index.correct(&files, Some(path), truncations, &evidence(&[entry(1), entry(2)], 30));
+        assert!(index.known().is_none());
+    }
+
+    #[test]
+    fn a_sync_fails_while_there_is_no_room_for_an_entry() {
+        let (files, path, index) = loaded(&[]);
+        files.set_capacity(Some(0));
+        index.append(&files, path, entry(1)).unwrap();
+        assert!(is_shortage(&index.sync(&files, || path.to_owned()).unwrap_err()));
+        files.set_capacity(None);
+        index.sync(&files, || path.to_owned()).unwrap();
+        assert_eq!(files.read(path).unwrap(), entry(1).encode());
     }
 }

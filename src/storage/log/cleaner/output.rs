@@ -156,7 +156,7 @@ impl Output {
 
     /// Adds an aborted transaction that still has records.
     pub(in super::super) fn aborted(&self, entry: AbortedTxn) -> io::Result<()> {
-        self.aborted.append(&*self.place.files, &self.path(TXN_INDEX), &|_| Ok(None), entry)
+        self.aborted.append(&*self.place.files, &self.path(TXN_INDEX), entry)
     }
 
     /// The length of the records in bytes.

@@ -3,111 +3,135 @@
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::Segment;
 use crate::error::Error;
-use crate::log::files::Files;
 use crate::log::names;
-use crate::log::producers::{Producers, marker, snapshot};
-use crate::log::scan::Scanner;
-use crate::log::txn_index::{AbortedTxn, Truth};
+use crate::log::producers::{Marker, Producers, marker, snapshot};
+use crate::log::scan::{Bad, Found, Scanner};
+use crate::log::txn_index::{AbortedTxn, Evidence};
 use crate::types::Offset;
 
 impl Segment {
-    /// The transactions that were aborted in this segment, if they are in memory.
+    /// The transactions that were aborted in this segment, if they can be had without waiting.
     pub fn known_aborted(&self) -> Option<Arc<Vec<AbortedTxn>>> {
         self.aborted.known()
     }
 
-    /// The transactions that were aborted in this segment, by the offsets of their markers.
+    /// The transactions that were aborted in this segment, by the offsets of their markers. The first call may read the
+    /// whole segment; the writer goes on meanwhile.
     pub fn aborted(self: &Arc<Self>) -> Result<Arc<Vec<AbortedTxn>>, Error> {
         if let Some(known) = self.known_aborted() {
             return Ok(known);
         }
-        Ok(self.ask_aborted(|files, path, truth| self.aborted.entries(files, path, truth))?)
+        let _comparing = self.comparing.lock();
+        self.load_aborted()?;
+        loop {
+            let truncations = match self.aborted.checked() {
+                Ok(entries) => return Ok(entries),
+                Err(truncations) => truncations,
+            };
+            let mut evidence = self.find_aborted(false)?;
+            if !self.aborted.agrees_with(&evidence) {
+                // Damaged batches are not trusted more than the file.
+                evidence = self.find_aborted(true)?;
+            }
+            // The name of a removed segment's file may belong to its compacted successor.
+            let _renaming = self.renaming.lock();
+            let path = (!self.deleted.load(Ordering::Acquire)).then(|| self.path(names::TXN_INDEX));
+            self.aborted.correct(&*self.place.files, path.as_deref(), truncations, &evidence);
+        }
     }
 
-    /// Calls `question` with the file of aborted transactions.
-    fn ask_aborted<R>(
-        self: &Arc<Self>,
-        question: impl FnOnce(&dyn Files, &Path, Truth<'_>) -> io::Result<R>,
-    ) -> io::Result<R> {
-        // In this order, a rename in between is noticed.
+    /// Has the first reader look at the batches even if there is no file, because it may be lost.
+    pub(in crate::log) fn suspect_aborted(&self) -> io::Result<()> {
         let (log, path) = (self.path(names::LOG), self.path(names::TXN_INDEX));
-        question(&*self.place.files, &path, &|found| match found {
-            Some(found) => self.true_aborted(found),
-            None => self.check_name(&log).map(|()| None),
-        })
+        self.aborted.load(Some(&self.read_beside(&log, &path)?.unwrap_or_default()));
+        Ok(())
     }
 
-    /// Checks that the records are still at `log`. Then a missing file beside them does not exist, and was not just
-    /// renamed with the others of a removed segment.
-    fn check_name(&self, log: &Path) -> io::Result<()> {
-        self.place.files.len(log)?;
-        if self.path(names::LOG) == log { Ok(()) } else { Err(io::ErrorKind::NotFound.into()) }
-    }
-
-    /// The aborted transactions according to the batches, if these contradict the entries of the file. Damaged batches
-    /// are not trusted more than the file.
-    fn true_aborted(self: &Arc<Self>, found: &[AbortedTxn]) -> io::Result<Option<Vec<AbortedTxn>>> {
-        let told = self.find_aborted(false)?;
-        if told.as_deref().is_none_or(|told| told == found) {
-            return Ok(told);
+    /// Reads the file, unless that is done.
+    fn load_aborted(&self) -> io::Result<()> {
+        if !self.aborted.is_loaded() {
+            // In this order, a rename in between is noticed.
+            let (log, path) = (self.path(names::LOG), self.path(names::TXN_INDEX));
+            self.aborted.load(self.read_beside(&log, &path)?.as_deref());
         }
-        self.find_aborted(true)
+        Ok(())
     }
 
-    /// The aborted transactions according to the batches, starting with the producers' snapshot of the segment. None if
-    /// there is no snapshot, or if a batch is damaged and `sound` is set.
-    fn find_aborted(self: &Arc<Self>, sound: bool) -> io::Result<Option<Vec<AbortedTxn>>> {
-        let snapshot = self.place.dir().join(names::file(self.base_offset, names::SNAPSHOT));
-        let known = match self.place.files.read(&snapshot) {
-            Ok(bytes) => snapshot::decode(&bytes).ok(),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-            Err(error) => return Err(error),
-        };
+    /// The content of a file beside the records at `log`. None if it does not exist, and was not just renamed with the
+    /// records or their directory.
+    fn read_beside(&self, log: &Path, path: &Path) -> io::Result<Option<Vec<u8>>> {
+        match self.place.files.read(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                self.place.files.len(log)?;
+                if self.path(names::LOG) == log { Ok(None) } else { Err(error) }
+            }
+            read => read.map(Some),
+        }
+    }
+
+    /// The producers at the beginning of the segment; none if its snapshot is missing or damaged.
+    fn first_producers(&self) -> io::Result<Option<Producers>> {
+        let log = self.path(names::LOG);
+        let path = log.with_file_name(names::file(self.base_offset, names::SNAPSHOT));
+        let known = self.read_beside(&log, &path)?.and_then(|bytes| snapshot::decode(&bytes).ok());
+        let is_known = known.is_some() || self.base_offset == 0;
         let mut producers = Producers::default();
-        match known {
-            Some(known) => known.into_iter().for_each(|(id, entry)| producers.load(id, entry)),
-            None if self.base_offset > 0 => return Ok(None),
-            None => {}
-        }
+        known.into_iter().flatten().for_each(|(id, entry)| producers.load(id, entry));
+        Ok(is_known.then_some(producers))
+    }
+
+    /// The aborted transactions according to the batches before the first damaged one. Only with `checks` are their
+    /// crcs checked. An error of the disk is no evidence.
+    fn find_aborted(self: &Arc<Self>, checks: bool) -> io::Result<Evidence> {
+        let producers = self.first_producers()?;
+        let mut evidence = Evidence { knows_beginning: producers.is_some(), ..Evidence::default() };
+        let mut producers = producers.unwrap_or_default();
         let file = self.file()?;
-        let mut scanner = match sound {
+        let mut scanner = match checks {
             true => Scanner::batches(&*file, 0, self.size(), self.base_offset),
             false => Scanner::headers(&*file, 0, self.size(), self.base_offset),
         };
-        let mut aborted = Vec::new();
+        let mut before_last = 0;
         loop {
-            let found = match scanner.next_header() {
-                Ok(Some(found)) => found,
-                Ok(None) => return Ok(Some(aborted)),
-                Err(_) => return Ok(None),
-            };
-            let header = &found.header;
-            let mut ended = None;
-            if sound || header.is_control() {
-                let Ok(batch) = scanner.batch(&found) else { return Ok(None) };
-                if sound && batch.check_crc().is_err() {
-                    return Ok(None);
+            let (found, marker) = match next_batch(&mut scanner, checks) {
+                Ok(Some(next)) => next,
+                Ok(None) => return Ok(Evidence { is_complete: true, ..evidence }),
+                Err(Bad::Io(error)) => return Err(error),
+                // No crc covers an offset: that of the batch before may be the wrong one.
+                Err(Bad::Order(_)) => {
+                    evidence.entries.retain(|entry| entry.last_offset < before_last);
+                    return Ok(Evidence { until: before_last, ..evidence });
                 }
-                ended = if header.is_control() { marker(&batch) } else { None };
-            }
-            if header.has_producer_id() {
-                let ended = producers.replay(header, ended);
-                aborted.extend(ended.and_then(|(txn, stable)| AbortedTxn::of(&txn, stable)));
+                Err(_) => return Ok(evidence),
+            };
+            before_last = std::mem::replace(&mut evidence.until, found.header.next_offset());
+            if found.header.has_producer_id()
+                && let Some((txn, stable)) = producers.replay(&found.header, marker)
+            {
+                evidence.entries.extend(AbortedTxn::of(&txn, stable));
             }
         }
     }
 
-    /// Adds an aborted transaction.
-    pub(in crate::log) fn append_aborted(self: &Arc<Self>, entry: AbortedTxn) -> io::Result<()> {
-        self.ask_aborted(|files, path, truth| self.aborted.append(files, path, truth, entry))
+    /// Adds an aborted transaction, before the size of the segment includes its marker.
+    pub(in crate::log) fn append_aborted(&self, entry: AbortedTxn) -> io::Result<()> {
+        self.load_aborted()?;
+        self.aborted.append(&*self.place.files, &self.path(names::TXN_INDEX), entry)
     }
 
-    /// Removes transactions that ended at `offset` or later.
-    pub(in crate::log) fn truncate_aborted(self: &Arc<Self>, offset: Offset) -> io::Result<()> {
-        self.ask_aborted(|files, path, truth| self.aborted.truncate(files, path, truth, offset))
+    /// Replaces the transactions that ended at `offset` or later by `new`.
+    pub(in crate::log) fn replace_aborted(
+        &self,
+        offset: Offset,
+        new: &[AbortedTxn],
+    ) -> io::Result<()> {
+        self.load_aborted()?;
+        let from = (offset, offset <= self.base_offset);
+        self.aborted.replace_from(&*self.place.files, &self.path(names::TXN_INDEX), from, new)
     }
 
     /// Has the next sync include the aborted transactions.
@@ -119,4 +143,20 @@ impl Segment {
     pub(in crate::log) fn sync_aborted(&self) -> io::Result<()> {
         self.aborted.sync(&*self.place.files, || self.path(names::TXN_INDEX))
     }
+}
+
+/// The next batch, and its marker if it is one.
+fn next_batch(
+    scanner: &mut Scanner<'_>,
+    checks: bool,
+) -> Result<Option<(Found, Option<Marker>)>, Bad> {
+    let Some(found) = scanner.next_header()? else { return Ok(None) };
+    if !checks && !found.header.is_control() {
+        return Ok(Some((found, None)));
+    }
+    let batch = scanner.batch(&found)?;
+    if checks {
+        batch.check_crc()?;
+    }
+    Ok(Some((found, if found.header.is_control() { marker(&batch) } else { None })))
 }

@@ -4,10 +4,11 @@
 //! reader that has the handle keeps it.
 //!
 //! It answers these questions: where is the batch with this offset ([`Segment::locate`]), which is the last whole batch
-//! within so many bytes ([`Segment::last_before`]), what is the newest timestamp, which transactions were aborted
-//! (`aborted`).
+//! within so many bytes ([`Segment::last_before`]), what is the newest timestamp (`newest`), which transactions were
+//! aborted (`aborted`).
 
 mod aborted;
+mod newest;
 mod writing;
 
 use std::io;
@@ -106,6 +107,8 @@ pub struct Segment {
     offsets: Index<OffsetEntry>,
     times: Index<TimeEntry>,
     aborted: TxnIndex,
+    /// Held while the aborted transactions are compared with the batches, so that one reader does it for all.
+    comparing: Mutex<()>,
     newest: Mutex<Option<Newest>>,
     verified: Verified,
     /// Whether records were written since the last sync.
@@ -162,7 +165,8 @@ impl Segment {
             size: AtomicU64::new(size),
             offsets: Index::resting(),
             times: Index::resting(),
-            aborted: TxnIndex::resting(),
+            aborted: TxnIndex::default(),
+            comparing: Mutex::default(),
             newest: Mutex::new(None),
             verified: Verified::cold(0),
             unsynced: AtomicBool::new(false),
@@ -420,63 +424,5 @@ impl Segment {
             None::<()>
         })?;
         Ok(next)
-    }
-
-    /// The newest timestamp. If it is not in memory, it is the last entry of the time index.
-    pub fn newest(&self) -> Result<Newest, Error> {
-        let mut newest = self.newest.lock();
-        if let Some(newest) = *newest {
-            return Ok(newest);
-        }
-        let last = self.times.last(&*self.place.files, &self.path(names::TIME_INDEX))?;
-        let read = match last {
-            Some(last) => Newest {
-                timestamp: last.timestamp,
-                offset: self.base_offset + Offset::from(last.offset),
-            },
-            None => Newest { timestamp: NO_TIMESTAMP, offset: self.base_offset },
-        };
-        *newest = Some(read);
-        Ok(read)
-    }
-
-    /// The newest timestamp of the batches below `offset`, which end at byte `end`. The time index does not have it yet
-    /// if the batch is behind the last entry.
-    pub(in crate::log) fn newest_below(
-        self: &Arc<Self>,
-        offset: Offset,
-        end: u64,
-    ) -> Result<Newest, Error> {
-        let mut newest = Newest { timestamp: NO_TIMESTAMP, offset: self.base_offset };
-        let Some(last) = self.relative(offset).checked_sub(1) else { return Ok(newest) };
-        let hint = self.ask_offsets(|entries| index::floor_offset(entries, last))?;
-        let known = self.ask_times(|entries| {
-            let count = entries.partition_point(|entry| entry.offset <= last);
-            entries[..count].last().copied()
-        })?;
-        if let Some(TimeEntry { timestamp, offset }) = known {
-            newest = Newest { timestamp, offset: self.base_offset + Offset::from(offset) };
-        }
-        let file = self.file()?;
-        self.walk(&*file, hint, end, |found| {
-            let (timestamp, offset) = (found.header.max_timestamp, found.header.last_offset());
-            if timestamp > newest.timestamp {
-                newest = Newest { timestamp, offset };
-            }
-            None::<()>
-        })?;
-        Ok(newest)
-    }
-
-    pub(in crate::log) fn set_newest(&self, newest: Newest) {
-        *self.newest.lock() = Some(newest);
-    }
-
-    /// The newest timestamp, or the time of the file's last change if no record has one.
-    pub fn newest_or_modified(&self) -> Result<Millis, Error> {
-        match self.newest()?.timestamp {
-            NO_TIMESTAMP => Ok(self.place.files.modified(&self.path(names::LOG))?),
-            timestamp => Ok(timestamp),
-        }
     }
 }

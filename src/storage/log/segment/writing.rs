@@ -12,7 +12,7 @@ use crate::log::files::File;
 use crate::log::index::{OffsetEntry, TimeEntry};
 use crate::log::names;
 use crate::log::open::or_later;
-use crate::log::scan::{Found, Scanner};
+use crate::log::scan::{Bad, Found, Scanner};
 use crate::types::Offset;
 use crate::wire::records::NO_TIMESTAMP;
 
@@ -48,13 +48,11 @@ impl Segment {
         offsets.max(self.times.len().unwrap_or(0) * 12)
     }
 
-    /// Cuts the file of records at `size`. If the log's new end `is_trusted`, that is not above the recovery point, the
-    /// cut is synced: no flush would sync it later, and after a power loss the removed batches could be back, torn and
-    /// in the middle of the log. The same holds for the aborted transactions.
-    pub(in crate::log) fn cut(self: &Arc<Self>, size: u64, is_trusted: bool) -> io::Result<()> {
+    /// Cuts the file of records at `size`, and with `syncs` makes that durable.
+    pub(in crate::log) fn cut(self: &Arc<Self>, size: u64, syncs: bool) -> io::Result<()> {
         let file = self.file()?;
         file.truncate(size)?;
-        if is_trusted { file.fdatasync() } else { Ok(()) }
+        if syncs { file.fdatasync() } else { Ok(()) }
     }
 
     /// Marks the segment as having unsynced records.
@@ -112,7 +110,7 @@ impl Segment {
             .keep_while(files, &self.path(names::INDEX), |entry| entry.offset < relative)?;
         self.times
             .keep_while(files, &self.path(names::TIME_INDEX), |entry| entry.offset < relative)?;
-        self.truncate_aborted(offset)?;
+        self.replace_aborted(offset, &[])?;
         *self.newest.lock() = None;
         Ok(())
     }
@@ -135,8 +133,10 @@ impl Segment {
         let file = self.file()?;
         let mut scanner =
             Scanner::headers(&*file, u64::from(entry.position), self.size(), self.base_offset);
-        let found = scanner.next_header().ok().flatten();
-        Ok(found.filter(|found| self.leads(entry, found)))
+        match scanner.next_header() {
+            Err(Bad::Io(error)) => Err(error.into()),
+            found => Ok(found.ok().flatten().filter(|found| self.leads(entry, found))),
+        }
     }
 
     fn truncate_indexes_only(&self, offset: Offset) -> Result<(), Error> {

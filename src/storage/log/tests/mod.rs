@@ -25,6 +25,7 @@ mod crash;
 mod damage;
 mod encryption;
 mod failures;
+mod indexes;
 mod kafka;
 mod manager;
 mod model;

@@ -11,6 +11,7 @@ mod batches;
 mod reading;
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 
@@ -100,6 +101,8 @@ pub struct PartitionView {
     recovery_point: AtomicI64,
     /// Records below this were found on the disk when the log was opened.
     cold_end: AtomicI64,
+    /// The first and the end of the offsets without records that the log ended in, when it was opened or last cut.
+    final_gap: (AtomicI64, AtomicI64),
     /// The leader epoch, shifted left by one, and whether this node leads in the lowest bit: both change at once.
     leadership: AtomicI64,
     offline: AtomicBool,
@@ -123,6 +126,7 @@ impl PartitionView {
             log_end_offset: AtomicI64::new(0),
             recovery_point: AtomicI64::new(0),
             cold_end: AtomicI64::new(0),
+            final_gap: Default::default(),
             leadership: AtomicI64::new(pack(false, NONE)),
             offline: AtomicBool::new(false),
             producers: AtomicUsize::new(0),
@@ -168,6 +172,21 @@ impl PartitionView {
 
     pub(in crate::log) fn set_recovery_point(&self, offset: Offset) {
         self.recovery_point.store(offset, Ordering::SeqCst);
+    }
+
+    /// How far a reader has come that has all records below `offset`: further, if the log ended in a gap there.
+    pub fn behind_gap(&self, offset: Offset) -> Offset {
+        let (first, end) = (&self.final_gap.0, self.final_gap.1.load(Ordering::SeqCst));
+        if offset < end && offset >= first.load(Ordering::SeqCst) { end } else { offset }
+    }
+
+    pub(in crate::log) fn set_final_gap(&self, gap: Range<Offset>) {
+        // In this order the new end never goes with the old first offset.
+        self.final_gap.0.store(Offset::MAX, Ordering::SeqCst);
+        self.final_gap.1.store(gap.end, Ordering::SeqCst);
+        self.final_gap
+            .0
+            .store(if gap.is_empty() { Offset::MAX } else { gap.start }, Ordering::SeqCst);
     }
 
     /// Whether there are closed segments that may not be synced.
@@ -320,6 +339,7 @@ impl PartitionView {
     pub(in crate::log) fn begin(&self, segments: Vec<Arc<Segment>>, end: End) {
         let mut ends = self.ends.lock();
         *ends = Ends { now: end, ..Ends::default() };
+        self.set_final_gap(0..0);
         self.segments.store(Arc::new(segments));
         self.log_end_offset.store(end.offset, Ordering::SeqCst);
         drop(ends);

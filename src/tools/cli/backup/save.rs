@@ -356,7 +356,11 @@ async fn fetch_once(
     let found: PartitionData =
         found.ok_or_else(|| ClientError::Protocol("a fetch without its partition".to_owned()))?;
     ClientError::check(found.error_code, None)?;
-    let chunk = Chunk::new(at.clone(), from, found.records.unwrap_or_default());
+    let records = found.records.unwrap_or_default();
+    // A log may end in offsets without records, which no batch leads over.
+    let is_gap = records.is_empty() && answer.throttle_time_ms == 0;
+    let from = if is_gap { from.max(found.last_stable_offset) } else { from };
+    let chunk = Chunk::new(at.clone(), from, records);
     Ok(chunk.without(found.aborted_transactions))
 }
 
