@@ -59,6 +59,7 @@ pub type ConfigMap = BTreeMap<String, String>;
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ConfigsImage {
     kinds: OrdMap<ResourceType, OrdMap<Arc<str>, Arc<ConfigMap>>>,
+    copies: OrdMap<String, String>,
 }
 
 impl ConfigsImage {
@@ -96,6 +97,18 @@ impl ConfigsImage {
         self.kinds
             .iter()
             .flat_map(|(&kind, names)| names.iter().map(move |(name, map)| (kind, name, map)))
+    }
+
+    /// The copies of settings that Kafka would drop, by name: see [`super::own_settings`].
+    pub const fn copies(&self) -> &OrdMap<String, String> {
+        &self.copies
+    }
+
+    pub(super) fn set_copy(&mut self, name: &str, value: Option<&str>) {
+        match value {
+            Some(value) => self.copies.insert(name.to_owned(), value.to_owned()),
+            None => self.copies.remove(name),
+        };
     }
 
     /// Sets `key`, or removes it if there is no value.

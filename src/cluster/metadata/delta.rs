@@ -16,6 +16,7 @@ use super::cluster::{BrokerRegistration, ControllerRegistration, Endpoint, Versi
 use super::configs::{ConfigResource, ResourceType};
 use super::features::{KRAFT_VERSION, METADATA_VERSION, MetadataVersion};
 use super::image::{Image, Provenance};
+use super::own_settings;
 use super::quotas::QuotaEntity;
 use super::topics::{
     DIRECTORY_MIGRATING, DIRECTORY_UNASSIGNED, LeaderRecoveryState, PartitionRegistration,
@@ -325,7 +326,20 @@ impl Delta {
         Ok(())
     }
 
+    fn copy_of_setting(&mut self, name: &str, value: Option<&str>) {
+        self.image.configs.set_copy(name, value);
+        if value.is_some()
+            && let Some((resource, key)) = own_settings::missing(&self.image, name)
+        {
+            self.image.configs.set(resource.kind, &resource.name, key, value);
+            self.changes.configs.insert(resource);
+        }
+    }
+
     fn config(&mut self, record: &ConfigRecord) {
+        if own_settings::is_copy(record) {
+            return self.copy_of_setting(&record.name, record.value.as_deref());
+        }
         let kind = ResourceType(record.resource_type);
         self.image.configs.set(kind, &record.resource_name, &record.name, record.value.as_deref());
         self.changes.configs.insert(ConfigResource::new(kind, record.resource_name.as_str()));

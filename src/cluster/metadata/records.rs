@@ -10,6 +10,7 @@ use super::acls::Acl;
 use super::cluster::{BrokerRegistration, ControllerRegistration};
 use super::features::{ELR_VERSION, METADATA_VERSION, MetadataVersion};
 use super::image::Image;
+use super::own_settings;
 use super::topics::{PartitionRegistration, TopicImage};
 use crate::error::Error;
 use crate::types::{NONE, Offset, PartitionId, TopicId, Uuid};
@@ -131,6 +132,9 @@ impl Image {
                     ..Default::default()
                 }));
             }
+        }
+        for (name, value) in self.configs.copies() {
+            write(MetadataRecord::Config(own_settings::record(name.clone(), Some(value.clone()))));
         }
     }
 

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use crate::config::{Config, Overlay};
 use crate::controller::activation;
 use crate::controller::configs;
+use crate::controller::copies;
 use crate::controller::delegation_tokens::{TokenIds, TokenSettings};
 use crate::controller::heartbeats::Heartbeats;
 use crate::controller::index::Index;
@@ -205,11 +206,22 @@ impl Machine {
     pub fn activation_records(&self, bootstrap: &[VersionedRecord]) -> Vec<VersionedRecord> {
         let isr_min = self.settings.config.min_insync_replicas();
         let committed = self.transaction.as_ref().unwrap_or(self.image());
-        activation::records(committed, bootstrap, isr_min, self.transaction.is_some())
+        let first = activation::records(committed, bootstrap, isr_min, self.transaction.is_some());
+        [first, copies::catch_up(committed)].concat()
     }
 
     /// Decides on one request.
     pub fn decide(
+        &mut self,
+        request: &ControllerRequest,
+        context: &RequestContext,
+        now: Millis,
+    ) -> Decision<ControllerReply> {
+        let decision = self.decide_by_kind(request, context, now);
+        Decision { records: copies::with_copies(self.image(), decision.records), ..decision }
+    }
+
+    fn decide_by_kind(
         &mut self,
         request: &ControllerRequest,
         context: &RequestContext,

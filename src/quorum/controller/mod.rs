@@ -73,6 +73,7 @@ mod batches;
 mod brokers;
 mod changes;
 mod configs;
+mod copies;
 mod create_topics;
 pub mod delegation_tokens;
 mod directories;

@@ -7,13 +7,14 @@ use super::manager_actor::PartitionManager;
 use super::replica::Replica;
 use super::settings::ReplicaSettings;
 use crate::config::Config;
-use crate::metadata::Image;
+use crate::metadata::{Image, own_settings};
 
 impl PartitionManager {
     /// The settings of the topic `topic`.
     pub(super) fn settings_of(&mut self, image: &Image, topic: &str) -> ReplicaSettings {
         let overrides = image.configs.topic(topic).map(|overrides| &**overrides);
-        self.settings.of(&self.spec.config.load(), overrides)
+        let settings = self.settings.of(&self.spec.config.load(), overrides);
+        settings.or_encrypted_with(own_settings::former_master_key(image, topic))
     }
 
     /// Gives the replicas their new settings. There are few configurations beside topics, and they rarely change, so

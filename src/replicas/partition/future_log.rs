@@ -218,6 +218,7 @@ fn append(
     if log.log_end_offset() < start {
         log.truncate_fully_and_start_at(start, now)?;
     }
+    log.encrypt_like(source)?;
     let from = log.log_end_offset();
     let mut copied = 0;
     if from < up_to {

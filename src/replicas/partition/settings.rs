@@ -35,6 +35,15 @@ impl ReplicaSettings {
         Self { config, log, replication }
     }
 
+    /// The same with the master key that the topic had, if its setting is missing now.
+    pub(super) fn or_encrypted_with(self, former: Option<&str>) -> Self {
+        if former.is_none() || self.log.encryption_key.is_some() || self.log.encryption_off {
+            return self;
+        }
+        let log = LogSettings { encryption_key: former.map(Arc::from), ..(*self.log).clone() };
+        Self { log: Arc::new(log), ..self }
+    }
+
     /// The limits for a producer's records.
     pub fn check_options<'a>(
         &self,
@@ -160,6 +169,7 @@ fn log_settings(config: &LogConfig, broker: &Config) -> LogSettings {
         log_append_time: config.message_timestamp_type == TimestampType::LogAppendTime,
         producer_id_expiration_ms: i64::from(broker.producer_id_expiration_ms()),
         encryption_key: config.encryption_key.clone(),
+        encryption_off: config.encryption_off,
     }
 }
 
@@ -178,6 +188,18 @@ mod tests {
         assert_eq!(topics.of(&broker, Some(&overrides)).log.segment_bytes, 3_000_000);
         let changed = Arc::new(Config::combined([("log.segment.bytes", "4000000")]));
         assert_eq!(topics.of(&changed, None).log.segment_bytes, 4_000_000);
+    }
+
+    #[test]
+    fn a_former_master_key_counts_only_while_the_setting_is_missing() {
+        let broker = Arc::new(Config::combined([("log.segment.bytes", "2000000")]));
+        let key = |setting: Option<&str>| {
+            let own = setting.map(|name| [("encryption.key".to_owned(), name.to_owned())].into());
+            let settings = TopicSettings::default().of(&broker, own.as_ref());
+            settings.or_encrypted_with(Some("old")).log.encryption_key.clone()
+        };
+        let keys = [None, Some("new"), Some("none"), Some("")].map(key);
+        assert_eq!(keys, [Some("old".into()), Some("new".into()), None, None]);
     }
 
     #[test]

@@ -105,8 +105,10 @@ pub struct LogConfig {
     pub local_retention_bytes: i64,
     /// How long it stays local with remote storage; -2 for as long as `retention.ms`.
     pub local_retention_ms: i64,
-    /// The name of the master key for new segments; none if they are not encrypted.
+    /// The name of the master key for new segments; none if the setting names none.
     pub encryption_key: Option<Arc<str>>,
+    /// Whether the setting says that they are not encrypted, and is not just missing.
+    pub encryption_off: bool,
 }
 
 impl LogConfig {
@@ -139,12 +141,14 @@ impl LogConfig {
         let usable = |(name, text): &(&String, &String)| {
             keys::find(TOPIC, name).is_some_and(|key| value::parse(key, text).is_ok())
         };
+        let is_emptied = overrides.get("encryption.key").is_some_and(|name| name.trim().is_empty());
         let overrides = overrides
             .iter()
             .filter(usable)
             .map(|(name, text)| (name.clone(), text.clone()))
             .collect();
-        Self::from_values(&resolve(broker, &overrides)).unwrap_or_else(|_| Self::default())
+        let config = Self::from_values(&resolve(broker, &overrides)).unwrap_or_default();
+        Self { encryption_off: config.encryption_off || is_emptied, ..config }
     }
 
     fn from_values(values: &BTreeMap<&'static str, Value>) -> Result<Self, String> {
@@ -189,6 +193,7 @@ impl LogConfig {
             local_retention_bytes: read.long("local.retention.bytes")?,
             local_retention_ms: read.long("local.retention.ms")?,
             encryption_key: master_key(read.text("encryption.key")).map(Arc::from),
+            encryption_off: read.text("encryption.key") == "none",
         })
     }
 

@@ -243,8 +243,8 @@ impl Log {
             }
             remove_leftovers(&self.place)?;
             let interval = u64::from(self.settings.index_interval_bytes);
-            let master = self.settings.encryption_key.as_ref();
-            let output = Output::create(&self.place, base_offset, interval, master)?;
+            let master = self.place.master_for_copies(&self.settings)?;
+            let output = Output::create(&self.place, base_offset, interval, master.as_ref())?;
             let wanted = Wanted { copied: base_offset, end: next.base_offset() };
             self.repairs.copying = Some(Box::new(Copying { old: old.clone(), wanted, output }));
         }

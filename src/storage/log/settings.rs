@@ -51,8 +51,11 @@ pub struct LogSettings {
     pub log_append_time: bool,
     /// `producer.id.expiration.ms`: when a silent producer is forgotten.
     pub producer_id_expiration_ms: Millis,
-    /// `encryption.key`: the name of the master key; none if new segments are not encrypted.
+    /// `encryption.key`: the name of the master key; none if the setting names none.
     pub encryption_key: Option<Arc<str>>,
+    /// Whether `encryption.key` says that new segments are not encrypted. If it is only missing, an encrypted log stays
+    /// encrypted.
+    pub encryption_off: bool,
 }
 
 impl Default for LogSettings {
@@ -80,6 +83,7 @@ impl Default for LogSettings {
             log_append_time: false,
             producer_id_expiration_ms: DAY_MS,
             encryption_key: None,
+            encryption_off: false,
         }
     }
 }

@@ -97,6 +97,8 @@ pub struct Log {
     pub(super) rewritten_failures: u64,
     /// Whether appends are refused because the topic's master key is missing.
     pub(super) is_locked: bool,
+    /// The master key that the log goes on with, while the topic's setting is missing.
+    pub(super) kept_master: Option<Arc<str>>,
     /// After an error with an unknown effect on the disk: nothing is written any more, but the log can be read.
     failed: bool,
 }
@@ -156,6 +158,7 @@ impl Log {
             truncations_before_cleaning: 0,
             rewritten_failures: 0,
             is_locked: false,
+            kept_master: None,
             failed: false,
         };
         log.active.jitter_ms = log.jitter();

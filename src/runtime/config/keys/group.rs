@@ -1,6 +1,7 @@
 //! The settings of one group.
 //!
-//! Six are our own, for what share groups have beyond Kafka: `docs/queues.md` has them.
+//! Six are our own, for what share groups have beyond Kafka: `docs/queues.md` has them, and
+//! `metadata::own_settings` must name them too.
 //!
 //! A table and nothing else: `name: type = default, allowed values, importance, how it may change, documentation`.
 

@@ -209,8 +209,9 @@ impl Work {
         };
         let interval = u64::from(self.basis.settings.index_interval_bytes);
         let modified = self.basis.place.files.modified(&last.path(LOG))?;
-        let master = self.basis.settings.encryption_key.as_ref();
-        let mut output = Output::create(&self.basis.place, first.base_offset(), interval, master)?;
+        let master = self.basis.place.master_for_copies(&self.basis.settings)?;
+        let mut output =
+            Output::create(&self.basis.place, first.base_offset(), interval, master.as_ref())?;
         let cleaned =
             segments.iter().try_for_each(|segment| self.clean_into(segment, &mut output, pace));
         if let Err(error) = cleaned.and_then(|()| output.finish(modified)) {

@@ -38,6 +38,7 @@ pub use upkeep::KeysTask;
 use super::files::disk::Disk;
 use super::files::{Durability, write_new};
 use super::names::{self, Directory};
+use super::scan::{Bad, Scanner};
 use super::segment::{Place, Segment};
 use crate::encryption::{DataKey, MasterKeys, is_encrypted, key_id};
 use crate::error::{ApiError, Error, ErrorCode};
@@ -89,8 +90,9 @@ impl Line {
 #[derive(Debug, Default)]
 struct Table {
     lines: Vec<Line>,
-    /// Lines of another format, or damaged ones. They are kept: their keys exist nowhere else.
-    others: Vec<String>,
+    /// Lines of another format, or damaged ones. They are kept byte for byte: their keys exist nowhere else, and a
+    /// flipped bit can be found again.
+    others: Vec<Vec<u8>>,
     /// The length of the file, and whether its last line is whole.
     len: u64,
     is_whole: bool,
@@ -102,11 +104,10 @@ struct Table {
 
 impl Table {
     fn parse(bytes: &[u8]) -> Self {
-        let text = String::from_utf8_lossy(bytes);
         let mut table =
-            Self { len: bytes.len() as u64, is_whole: text.ends_with('\n'), ..Self::default() };
-        for line in text.split('\n').filter(|line| !line.is_empty()) {
-            match Line::parse(line) {
+            Self { len: bytes.len() as u64, is_whole: bytes.ends_with(b"\n"), ..Self::default() };
+        for line in bytes.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
+            match std::str::from_utf8(line).ok().and_then(Line::parse) {
                 Some(line) => table.lines.push(line),
                 None => table.others.push(line.to_owned()),
             }
@@ -114,11 +115,11 @@ impl Table {
         table
     }
 
-    fn text(&self) -> String {
+    fn bytes(&self) -> Vec<u8> {
         let mut text = String::new();
-        self.others.iter().for_each(|line| text.extend([line, "\n"]));
         self.lines.iter().for_each(|line| line.write(&mut text));
-        text
+        let others = self.others.iter().flat_map(|line| line.iter().chain(b"\n"));
+        others.copied().chain(text.bytes()).collect()
     }
 
     fn find(&self, id: u32) -> Option<&Line> {
@@ -135,6 +136,17 @@ impl Table {
             }
         }
     }
+}
+
+/// What the file says of the log's latest encryption.
+#[derive(Debug)]
+pub(in crate::log) struct LastKeys {
+    /// The master key of the newest data key.
+    pub(in crate::log) master: Option<Arc<str>>,
+    /// The first offset of the last segment with a key.
+    pub(in crate::log) base_offset: Option<Offset>,
+    /// Whether there are lines that cannot be read.
+    pub(in crate::log) has_damaged: bool,
 }
 
 /// The data keys of one log.
@@ -199,6 +211,19 @@ impl Place {
             *table = Some(Box::new(read));
         }
         Ok(MutexGuard::map(table, |table| &mut **table.get_or_insert_default()))
+    }
+
+    /// None for a log without encrypted batches, which pays one atomic load.
+    pub(in crate::log) fn last_keys(&self) -> Result<Option<LastKeys>, Error> {
+        if !self.data_keys.in_use() {
+            return Ok(None);
+        }
+        let table = self.table()?;
+        Ok(Some(LastKeys {
+            master: table.lines.last().map(|line| line.master.clone()),
+            base_offset: table.lines.iter().map(|line| line.base_offset).max(),
+            has_damaged: !table.others.is_empty(),
+        }))
     }
 
     /// Whether the file has a key of this id.
@@ -312,18 +337,18 @@ impl Place {
     pub(in crate::log) fn store_keys(&self) -> Result<(), Error> {
         let _storing = self.data_keys.storing.lock();
         loop {
-            let (text, changes) = {
+            let (bytes, changes) = {
                 let table = self.table()?;
-                (table.text(), table.changes)
+                (table.bytes(), table.changes)
             };
             let path = self.keys_path();
             let new = path.with_extension("tmp");
             let failed = |error| Error::io(path.display())(error);
-            write_new(&*self.files, &new, text.as_bytes(), Durability::Content).map_err(failed)?;
+            write_new(&*self.files, &new, &bytes, Durability::Content).map_err(failed)?;
             let mut table = self.table()?;
             if table.changes == changes {
                 self.files.rename(&new, &path).map_err(failed)?;
-                (table.len, table.is_whole) = (text.len() as u64, true);
+                (table.len, table.is_whole) = (bytes.len() as u64, true);
                 drop(table);
                 return self.files.fsync_dir(&self.dir()).map_err(failed);
             }
@@ -384,6 +409,17 @@ impl Segment {
         let front = front.get(..read).filter(|_| self.size() > 0).unwrap_or_default();
         let header = BatchHeader::parse(front).ok().flatten();
         Ok(header.filter(is_encrypted).and_then(|_| key_id(front)))
+    }
+
+    /// Whether it has a first batch with a correct crc. Only then is [`Segment::data_key_id`] certain.
+    pub(in crate::log) fn begins_sound(self: &Arc<Self>) -> io::Result<bool> {
+        let file = self.file()?;
+        let mut scanner = Scanner::headers(&*file, 0, self.size(), self.base_offset());
+        let first = scanner.next_header().and_then(|found| found.ok_or(Bad::Short));
+        match first.and_then(|found| Ok(scanner.batch(&found)?.check_crc()?)) {
+            Err(Bad::Io(error)) => Err(error),
+            checked => Ok(checked.is_ok()),
+        }
     }
 }
 

@@ -48,8 +48,10 @@ impl KeysTask {
             let is_free = line.claim.strong_count() == 0 && !waiting.contains(&line.base_offset);
             is_free && (!is_there(line.base_offset) || is_doubled(line) || master.is_none())
         };
+        // The newest key stays as long as the log is to be encrypted: it names the master key if the setting is lost.
+        let older = table.lines.iter().rev().skip(usize::from(master.is_some()));
         let candidates: Vec<_> =
-            table.lines.iter().filter(may_go).map(|line| (line.base_offset, line.id)).collect();
+            older.filter(may_go).map(|line| (line.base_offset, line.id)).collect();
         let is_old = |line: &Line| master.as_ref().is_some_and(|master| *master != line.master);
         let has_work = !candidates.is_empty() || table.lines.iter().any(is_old);
         drop(table);
@@ -62,7 +64,8 @@ impl KeysTask {
         for (base_offset, id) in &self.candidates {
             let at = self.segments.binary_search_by_key(base_offset, |one| one.base_offset());
             let is_gone = match at.ok().and_then(|at| self.segments.get(at)) {
-                Some(segment) => segment.size() > 0 && segment.data_key_id()? != Some(*id),
+                // A damaged first batch does not tell which key the others need.
+                Some(segment) => segment.data_key_id()? != Some(*id) && segment.begins_sound()?,
                 None => true,
             };
             if is_gone {

@@ -18,8 +18,14 @@ fn settings(key: Option<&str>) -> LogSettings {
         file_delete_delay_ms: 0,
         retention_ms: -1,
         encryption_key: key.map(Arc::from),
+        encryption_off: key.is_none(),
         ..small()
     }
+}
+
+/// The settings of a topic that has lost `encryption.key`.
+fn missing() -> LogSettings {
+    LogSettings { encryption_off: false, ..settings(None) }
 }
 
 /// Lets the topic's setting be `key`.
@@ -302,4 +308,91 @@ fn keys_that_a_power_loss_takes_take_only_what_was_not_synced() {
         assert!(end >= 5 && count(&log, 0) >= 5, "seed {seed}");
         assert!(found == end as usize || log.gap().is_some(), "seed {seed}: {found} of {end}");
     }
+}
+
+#[test]
+fn a_log_stays_encrypted_when_its_setting_is_missing() {
+    let files = memory();
+    let mut log = open(&files, settings(Some("one")));
+    write(&mut log, 5);
+    log.update_config(Arc::new(missing()));
+    write(&mut log, 5);
+    compact(&mut log);
+    assert_eq!(leaks(&files), [""; 0]);
+    // Also when it has no records left, and after a start.
+    log.retention(NOW).unwrap();
+    log.roll(None, NOW).unwrap();
+    log.delete_records(10).unwrap();
+    log.retention(NOW).unwrap();
+    tend(&mut log);
+    assert_eq!((log.size(), masters(&files).len()), (0, 1));
+    log.close(NOW).unwrap();
+    let mut log = open(&files, missing());
+    let mut copied = BatchBuilder::new().base_offset(10).partition_leader_epoch(EPOCH);
+    copied.append(NOW, None, Some(SECRET));
+    log.append_as_follower(&copied.build(), EPOCH, NOW).unwrap();
+    write(&mut log, 5);
+    assert_eq!((leaks(&files).len(), count(&log, 10)), (0, 6));
+}
+
+#[test]
+fn repairs_and_copies_stay_encrypted_when_the_setting_is_missing() {
+    let files = memory();
+    write(&mut open(&files, settings(Some("one"))), 5);
+    let mut log = open(&files, missing());
+    assert!(log.repair([0], 0, NOW).unwrap());
+    assert_eq!((log.repair_offset(), leaks(&files).len()), (None, 0));
+    let other = memory();
+    let mut copy = open(&other, missing());
+    copy.encrypt_like(log.view()).unwrap();
+    copy.append_as_follower(&read(&log, 0).unwrap().into(), EPOCH, NOW).unwrap();
+    assert_eq!((count(&copy, 0), leaks(&other).len()), (5, 0));
+}
+
+#[test]
+fn a_log_that_was_switched_to_plain_records_stays_so_without_the_setting() {
+    let files = memory();
+    let mut log = open(&files, settings(Some("one")));
+    write(&mut log, 1);
+    set(&mut log, None);
+    write(&mut log, 1);
+    let mut log = open(&files, missing());
+    write(&mut log, 8);
+    assert_eq!(masters(&files).len(), 1);
+}
+
+#[test]
+fn nothing_is_written_if_the_setting_and_the_data_keys_are_lost() {
+    let files = memory();
+    let mut log = open(&files, settings(Some("one")));
+    write(&mut log, 1);
+    log.close(NOW).unwrap();
+    files.remove(&path(names::ENCRYPTION_KEYS)).unwrap();
+    let options = OpenOptions { clean_shutdown: true, ..OpenOptions::default() };
+    let mut log = open_with(&files, missing(), &options);
+    assert_eq!(append(&mut log, secret(b"a")).unwrap_err().code, ErrorCode::KafkaStorageError);
+    assert_eq!(leaks(&files), [""; 0]);
+}
+
+#[test]
+fn damage_costs_no_data_key() {
+    let files = memory();
+    let mut log = open(&files, settings(Some("one")));
+    write(&mut log, 9);
+    log.close(NOW).unwrap();
+    // A line that is no text any more, and a first batch that seems to be plain.
+    let (keys, records) = (path(names::ENCRYPTION_KEYS), path(&names::file(0, names::LOG)));
+    let mut before = files.read(&keys).unwrap();
+    let last = before.len() - 10;
+    before[last] |= 0x80;
+    files.open(&keys).unwrap().write_at(&before, 0).unwrap();
+    files.open(&records).unwrap().write_at(&[0; 61], 0).unwrap();
+    let options = OpenOptions { clean_shutdown: true, ..OpenOptions::default() };
+    let mut log = open_with(&files, settings(None), &options);
+    tend(&mut log);
+    log.place.store_keys().unwrap();
+    let lines = |bytes: &[u8]| -> std::collections::BTreeSet<Vec<u8>> {
+        bytes.split(|byte| *byte == b'\n').map(<[u8]>::to_vec).collect()
+    };
+    assert_eq!(lines(&files.read(&keys).unwrap()), lines(&before));
 }
