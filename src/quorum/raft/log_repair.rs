@@ -15,8 +15,9 @@ use std::path::{Path, PathBuf};
 use crate::error::Error;
 use crate::log::files::{Durability, Files, remove_if_there, replace};
 use crate::log::names;
+use crate::log::salvage::sound_batches;
 use crate::log::scan::{Bad, Scanner};
-use crate::metadata::snapshot::{self, SnapshotId};
+use crate::metadata::snapshot::{self, BATCH_UNPACKED_MAX, SnapshotId};
 use crate::raft::batch;
 use crate::raft::history::History;
 use crate::raft::shape::OffsetAndEpoch;
@@ -190,23 +191,6 @@ fn check_next(scanner: &mut Scanner<'_>, expected: &mut Expected) -> Result<Opti
     Ok(Some(expected.accepts(&found.header)))
 }
 
-/// The batches in `bytes` with a right checksum, wherever they begin.
-fn sound_batches(bytes: &[u8]) -> impl Iterator<Item = Batch<'_>> {
-    let mut at = 0;
-    std::iter::from_fn(move || {
-        while let Some(rest) = bytes.get(at..).filter(|rest| rest.len() >= BatchHeader::SIZE) {
-            match Batch::parse(rest) {
-                Ok(Some(batch)) if batch.check_crc().is_ok() => {
-                    at += batch.bytes().len();
-                    return Some(batch);
-                }
-                _ => at += 1,
-            }
-        }
-        None
-    })
-}
-
 /// The sound batches of a damaged log that no snapshot covers.
 #[derive(Debug, Default)]
 struct SoundBatches {
@@ -220,28 +204,37 @@ impl SoundBatches {
     fn read(files: &dyn Files, segments: &[Segment], covered: Offset) -> Result<Self, Error> {
         let (mut sound, mut expected) = (Self::default(), Expected::at(covered));
         for (base, path) in segments {
-            let bytes = files.read(path).map_err(Error::io(path.display()))?;
             let mut before = *base;
-            let mut batches = sound_batches(&bytes).peekable();
-            while let Some(batch) = batches.next() {
+            // A damaged offset agrees with neither neighbour. So a batch that the one before does not place waits.
+            let mut waiting: Option<(BatchHeader, Vec<u8>)> = None;
+            let see = |batch: &Batch<'_>| {
                 let header = *batch.header();
-                // A damaged offset agrees with neither neighbour.
-                let is_placed = header.base_offset == before
-                    || batches
-                        .peek()
-                        .is_some_and(|next| header.next_offset() == next.header().base_offset);
+                let is_placed = header.base_offset == before;
                 before = header.next_offset();
-                if !is_placed || header.next_offset() <= expected.offset {
-                    continue;
+                if let Some((header, bytes)) = waiting.take().filter(|_| is_placed) {
+                    sound.add(&header, &bytes, &mut expected);
                 }
-                if sound.separated.is_empty() && expected.accepts(&header) {
-                    sound.contiguous.extend_from_slice(batch.bytes());
-                } else {
-                    sound.separated.extend_from_slice(batch.bytes());
+                match is_placed {
+                    true => sound.add(&header, batch.bytes(), &mut expected),
+                    false => waiting = Some((header, batch.bytes().to_vec())),
                 }
-            }
+            };
+            let read =
+                files.open(path).and_then(|file| sound_batches(&*file, BATCH_UNPACKED_MAX, see));
+            read.map_err(Error::io(path.display()))?;
         }
         Ok(sound)
+    }
+
+    fn add(&mut self, header: &BatchHeader, bytes: &[u8], expected: &mut Expected) {
+        if header.next_offset() <= expected.offset {
+            return;
+        }
+        if self.separated.is_empty() && expected.accepts(header) {
+            self.contiguous.extend_from_slice(bytes);
+        } else {
+            self.separated.extend_from_slice(bytes);
+        }
     }
 
     /// The end of the records behind the damage that were committed for certain.

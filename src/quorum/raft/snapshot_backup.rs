@@ -45,14 +45,15 @@ pub(super) fn repair(
 
 /// Backs up the snapshot `id` in `dir`, unless that is done. Takes as long as the disk does.
 pub(super) fn refresh(files: &dyn Files, dir: &Path, id: SnapshotId, backup: &SnapshotBackup) {
-    if backup.load().is_some_and(|(copied, _)| copied == id) {
+    if backup.has(id) {
         return;
     }
     let read = snapshot::read(files, dir, id);
     match read.and_then(|bytes| Ok((snapshot::image(&bytes, id)?.0, bytes))) {
         Ok((image, bytes)) => keep(backup, &image, &bytes),
         // It may have given way to a later one meanwhile.
-        Err(error) => tracing::debug!(%error, "a snapshot is not backed up"),
+        Err(Error::Io(error)) if error.kind() == std::io::ErrorKind::NotFound => {}
+        Err(error) => tracing::warn!(%error, "a metadata snapshot is not backed up"),
     }
 }
 

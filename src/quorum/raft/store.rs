@@ -422,6 +422,12 @@ impl Store {
 
     /// A file that a snapshot is fetched into, piece by piece.
     pub fn begin_snapshot(&self, id: SnapshotId) -> Result<Arc<dyn File>, Error> {
+        // Earlier fetches may have been given up, and the node may run for years.
+        for entry in self.files.list(&self.dir)? {
+            if entry.name.ends_with(".checkpoint.part") {
+                remove_if_there(&*self.files, &self.dir.join(&entry.name))?;
+            }
+        }
         let path = self.part(id);
         self.files.create(&path).map_err(Error::io(path.display()))
     }
@@ -513,6 +519,16 @@ mod tests {
         let (mut store, _) = behind(&ids);
         assert_eq!(store.clean(0).unwrap(), Some((100, position(ids[2]))));
         assert_eq!(store.snapshots(), &ids[2..]);
+    }
+
+    #[test]
+    fn snapshots_that_were_fetched_in_part_do_not_pile_up() {
+        let (store, _) = behind(&[]);
+        for offset in 1..4 {
+            store.begin_snapshot(SnapshotId { offset, epoch: 7 }).unwrap();
+        }
+        let entries = store.files.list(store.dir()).unwrap();
+        assert_eq!(entries.iter().filter(|entry| entry.name.ends_with(".part")).count(), 1);
     }
 
     #[test]

@@ -100,6 +100,9 @@ pub mod txn_index;
 // Walks over the batches of a file.
 pub mod scan;
 
+// Finds the sound batches of a damaged file.
+pub mod salvage;
+
 // One segment: its file of records and its indexes.
 pub mod segment;
 

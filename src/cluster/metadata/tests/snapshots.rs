@@ -49,7 +49,7 @@ fn snapshots_carry_the_quorum() {
 fn the_copy_comes_back_and_damage_is_no_harm() {
     let dir = tempfile::tempdir().unwrap();
     let store = SnapshotBackup::new(dir.path());
-    assert!(store.load().is_none() && store.acls().is_none());
+    assert!(store.load().is_none());
     let acl =
         AccessControlEntryRecord { id: id(1), resource_name: "r".into(), ..Default::default() };
     let (image, _) = replayed(&[topic("a", id(1)), MetadataRecord::AccessControlEntry(acl)]);
@@ -57,18 +57,61 @@ fn the_copy_comes_back_and_damage_is_no_harm() {
     store.save(&image, &bytes).unwrap();
     let (at, found) = store.load().unwrap();
     assert_eq!((at, found), (SnapshotId::of(image.provenance), bytes.clone()));
-    assert_eq!(store.acls().unwrap(), [(id(1), image.acls.by_id()[&id(1)].clone())]);
 
     let big = vec![7; 600 << 10];
     let later =
         Image { provenance: Provenance { offset: 10, ..image.provenance }, ..Image::default() };
     store.save(&later, &big).unwrap();
     assert_eq!(store.load().unwrap(), (SnapshotId { offset: 11, epoch: 2 }, big.into()));
-    assert_eq!(store.acls().unwrap(), []);
 
+    drop(store);
+    let store = SnapshotBackup::new(dir.path());
     let db = dir.path().join(store::STORE_DIR).join("db");
     std::fs::write(&db, vec![0xA5; 4096]).unwrap();
     assert!(store.load().is_none());
     store.save(&image, &bytes).unwrap();
     assert_eq!(store.load().unwrap().1, bytes);
+}
+
+fn image_at(offset: i64) -> Image {
+    Image { provenance: Provenance { offset, epoch: 2, timestamp: 0 }, ..Image::default() }
+}
+
+#[test]
+fn the_copy_does_not_grow_with_each_snapshot() {
+    let dir = tempfile::tempdir().unwrap();
+    let (store, path) = (SnapshotBackup::new(dir.path()), dir.path().join(store::STORE_DIR));
+    std::fs::create_dir(&path).unwrap();
+    std::fs::write(path.join("same"), b"").unwrap();
+    for offset in 0..40 {
+        store.save(&image_at(offset), &vec![offset as u8; 300 << 10]).unwrap();
+        assert!(store.has(SnapshotId { offset: offset + 1, epoch: 2 }), "{offset}: it has blobs");
+    }
+    let size = std::fs::metadata(path.join("db")).unwrap().len();
+    assert!(size < 6 << 20 && path.join("same").exists(), "{size} bytes, or it was made anew");
+}
+
+#[test]
+fn a_copy_of_the_first_release_is_read_and_its_blobs_are_removed() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join(store::STORE_DIR);
+    let (at, bytes) = (SnapshotId { offset: 10, epoch: 2 }, vec![7; 600 << 10]);
+    // Pieces of 256 KiB, and ACLs that they have too.
+    let db = sled::Config::new().path(&path).mode(sled::Mode::LowSpace).open().unwrap();
+    let tree = db.open_tree("image").unwrap();
+    for (n, piece) in (0u32..).zip(bytes.chunks(256 << 10)) {
+        tree.insert([&10i64.to_be_bytes()[..], &n.to_be_bytes()].concat(), piece).unwrap();
+    }
+    let crc = crate::wire::records::checksum(&bytes).to_be_bytes();
+    let entry = [&[1][..], &10i64.to_be_bytes(), &2i32.to_be_bytes(), &3u32.to_be_bytes(), &crc];
+    tree.insert("id", entry.concat()).unwrap();
+    db.open_tree("acls").unwrap().insert([1; 16], &b"record"[..]).unwrap();
+    db.flush().unwrap();
+    drop((tree, db));
+    let store = SnapshotBackup::new(dir.path());
+    assert_eq!(store.load().unwrap(), (at, bytes.clone().into()));
+    assert!(!store.has(at));
+    store.save(&image_at(9), &bytes).unwrap();
+    assert!(store.has(at));
+    assert_eq!(std::fs::read_dir(path.join("blobs")).unwrap().count(), 0);
 }
