@@ -379,22 +379,22 @@ fn redundant_records_stay_until_their_successor_is_committed() {
 #[test]
 fn a_partition_that_ends_in_a_gap_is_loaded_and_committed() {
     actix_rt::System::new().block_on(async {
-        let (replica, _partition) = crate::partition::tests::running().await;
+        let (replica, _partition) = crate::partition::testing::running().await;
         assert_eq!(Counting::start(&replica, 0).ask(Request::Write).await, Ok(1));
         let skipped = replica.with_log(|log| log.skip_to(50, 0)).await;
         skipped.expect("the partition is up").expect("the log takes it");
-        crate::partition::tests::lead_with_follower(&replica, 1);
+        crate::partition::testing::lead_with_follower(&replica, 1);
         let view = replica.view().await.expect("it is open");
         // The follower has all records, and no batch tells it of the gap.
         crate::testing::until(|| {
-            crate::partition::tests::follower_has(&replica, 1);
+            crate::partition::testing::follower_has(&replica, 1);
             view.high_watermark() == 50
         })
         .await;
         let shard = Counting::start(&replica, 1);
         let write = shard.ask(Request::Write);
         crate::testing::until(|| view.log_end_offset() == 51).await;
-        crate::partition::tests::follower_has(&replica, 51);
+        crate::partition::testing::follower_has(&replica, 51);
         assert_eq!(write.await, Ok(2));
     });
 }

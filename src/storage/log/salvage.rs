@@ -58,7 +58,9 @@ mod tests {
             let batch = batch.build();
             bytes.extend_from_slice(&batch[..batch.len() - usize::from(offset % 3 == 2) * 30]);
         }
-        let file = MemoryFiles::new().create(Path::new("/0.log")).unwrap();
+        let files = MemoryFiles::new();
+        files.create_dir(Path::new("/d")).unwrap();
+        let file = files.create(Path::new("/d/0.log")).unwrap();
         file.write_at(&bytes, 0).unwrap();
         let mut found = Vec::new();
         sound_batches(&*file, usize::MAX, |batch| found.push(batch.header().base_offset)).unwrap();

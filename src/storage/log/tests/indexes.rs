@@ -134,7 +134,9 @@ fn a_time_index_that_has_lost_its_end_makes_no_segment_older() {
     for entries in [0, 1] {
         let files = memory();
         let mut log = open(&files, large());
-        (0..10).for_each(|n| drop(append(&mut log, batch(1, 100, NOW + n * 1_000)).unwrap()));
+        for n in 0..10 {
+            append(&mut log, batch(1, 100, NOW + n * 1_000)).unwrap();
+        }
         log.roll(None, NOW).unwrap();
         log.close(NOW).unwrap();
         files.open(&path(0, names::TIME_INDEX)).unwrap().truncate(entries * 12).unwrap();
