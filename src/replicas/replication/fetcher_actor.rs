@@ -17,13 +17,14 @@ use arc_swap::ArcSwap;
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
 
-use super::follower_log;
+use super::damage::{find_damage, take_damage, truncate_damaged};
 use super::link::Link;
 use super::machine::Machine;
 use super::messages::{EARLIEST, Follower, LATEST, range_of};
 use super::position::{Failure, Followed, Job, LeaderRange, Position, Task};
 use super::quota::{self, FOLLOWER_RATE, ReplicationQuota};
 use super::targets::{FetcherId, Target};
+use super::{evicting, follower_log};
 use crate::client::{ClientError, Connection, Route};
 use crate::clock::Clock;
 use crate::config::Config;
@@ -32,17 +33,13 @@ use crate::log::Log;
 use crate::log::manager::LogManager;
 use crate::log::settings::LogSettings;
 use crate::metrics::{FetcherCounts, Lag, Metrics};
-use crate::partition::damage::Cure;
 use crate::partition::replica::Replica;
 use crate::partition::table::PartitionTable;
 use crate::supervision::{DeathWatch, Stop};
-use crate::types::{LeaderEpoch, Millis, Offset, TopicIdPartition};
+use crate::types::{LeaderEpoch, Millis, TopicIdPartition};
 
 /// How often the metrics of the partitions are updated, at most.
 const REPORT_MS: Millis = 1_000;
-
-/// How long a replica looks for more damage, at most. Meanwhile it copies no new records, and others may fail.
-const SEARCH_MAX_MS: Millis = 60_000;
 
 /// The longest pause of a throttled replica before it looks at the quota again: the rate may have been raised.
 const PAUSE_MAX_MS: Millis = 1_000;
@@ -333,6 +330,12 @@ async fn change_log(
     };
     let (owner, logs, now) = (replica.clone(), spec.logs.clone(), spec.clock.now());
     let is_aside = repairs || waits_for_disk(&task, &replica.settings().log);
+    let evicts = match &task {
+        Task::Append { records, .. } => {
+            evicting::kept_bytes(&spec.config.load()).map(|kept| (records.len(), kept))
+        }
+        _ => None,
+    };
     let work = move |log: &mut Log| {
         // Here, because the leadership may have changed while the message waited.
         if !owner.follows(leader_epoch) {
@@ -348,7 +351,11 @@ async fn change_log(
             // Too few others are in sync by now, and writers wait for this replica. The next task ends the repair.
             return Err(Failure::Refused(ErrorCode::KafkaStorageError));
         }
-        carry_out(&owner, &logs, log, task, leader_epoch, now).map_err(|error| {
+        let done = carry_out(&owner, &logs, log, task, leader_epoch, now);
+        if let (Ok(_), Some((appended, kept))) = (&done, evicts) {
+            evicting::after_append(log, appended, kept);
+        }
+        done.map_err(|error| {
             let partition = &owner.name;
             match errors {
                 0 => tracing::warn!(%partition, %error, "a follower's log cannot be continued"),
@@ -362,66 +369,6 @@ async fn change_log(
         false => replica.with_log(work).await,
     };
     changed.unwrap_or_else(|code| Err(Failure::Refused(code)))
-}
-
-/// The first offsets of the damaged segments. Reads what nobody has read since the node's start, beside the partition's
-/// actor: the replica should not leave the in-sync set again for the next damage. What it does not come to, a reader
-/// finds, or the next search.
-async fn find_damage(
-    clock: &Clock,
-    replica: &Arc<Replica>,
-    leader_epoch: LeaderEpoch,
-) -> Vec<Offset> {
-    let asked = replica.with_log(|log| (log.view().clone(), log.repair_offset().is_some())).await;
-    // A repair that has begun knows its segments.
-    let Ok((view, false)) = asked else { return Vec::new() };
-    let (mut damaged, end) = (Vec::new(), clock.monotonic() + SEARCH_MAX_MS);
-    for segment in view.segments().iter() {
-        // Another task looks for the next leader, and without enough others in sync there is no repair.
-        let is_wanted = replica.follows(leader_epoch) && replica.is_under_repair();
-        if !is_wanted || clock.monotonic() >= end {
-            break;
-        }
-        let (base_offset, segment) = (segment.base_offset(), segment.clone());
-        let checked = crate::blocking::spawn_blocking(move || segment.is_damaged()).await;
-        damaged.extend(checked.unwrap_or(false).then_some(base_offset));
-    }
-    damaged
-}
-
-/// If readers have met damage in the log, has the damaged segments repaired, or everything from there on copied again.
-/// `damaged` has the first offsets of these segments, if somebody has looked for them.
-fn take_damage(
-    replica: &Replica,
-    log: &mut Log,
-    damaged: Option<&[Offset]>,
-    errors: u32,
-    now: Millis,
-) -> Result<(), Failure> {
-    let mut cure = replica.take_damage().map_err(Failure::Refused)?;
-    if let Some(Cure::Repair(offset)) = cure {
-        // The replica has left the in-sync set a moment ago. The next attempt looks, and may wait for the disk.
-        let damaged = damaged.ok_or(Failure::Refused(ErrorCode::KafkaStorageError))?;
-        let repaired = log.repair(damaged.iter().copied().chain([offset]), errors, now);
-        if matches!(repaired, Ok(true)) {
-            if log.repair_offset().is_none() {
-                replica.repaired(true);
-            }
-            return Ok(());
-        }
-        tracing::warn!(partition = %replica.name, ?repaired, "damaged records cannot be repaired");
-        replica.repaired(false);
-        cure = replica.take_damage().map_err(Failure::Refused)?;
-    }
-    // A replica that is in sync again must ask for new records.
-    log.stop_repair();
-    if let Some(Cure::Recopy(offset)) = cure
-        // Retention may have deleted the segment.
-        && log.view().segments().iter().any(|segment| segment.base_offset() == offset)
-    {
-        log.recopy_from(offset);
-    }
-    Ok(())
 }
 
 /// Does a task, and tells the log directory of truncations.
@@ -449,21 +396,6 @@ fn carry_out(
         false => Ok(()),
     };
     done.and_then(|position| noted.map(|()| position))
-}
-
-/// Cuts more of a log, because a damaged batch prevents a truncation. While the replica may be elected, it keeps its
-/// records, and only asks to leave the in-sync set.
-fn truncate_damaged(
-    replica: &Replica,
-    log: &mut Log,
-    error: Error,
-    now: Millis,
-) -> Result<Position, Error> {
-    if replica.may_be_elected() {
-        replica.report_damage(log.log_end_offset(), &error);
-        return Err(error);
-    }
-    follower_log::cut_last_segment(log, now)
 }
 
 /// Asks the leader where the logs of these partitions begin and end.

@@ -157,7 +157,10 @@ impl Link {
             connect_timeout_ms: CONNECT_MS,
             request_timeout_ms: u64::try_from(timeout_ms).unwrap_or(30_000),
             buffers: Buffers {
-                receive: u32::try_from(config.replica_socket_receive_buffer_bytes()).ok(),
+                // Kafka's default of 64 KiB allows 64 MB/s at a round trip of 1 ms. The system's buffer grows.
+                receive: u32::try_from(config.replica_socket_receive_buffer_bytes()).ok().filter(
+                    |_| config.originals().contains_key("replica.socket.receive.buffer.bytes"),
+                ),
                 ..Buffers::default()
             },
             route: self.route.clone(),

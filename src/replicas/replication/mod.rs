@@ -25,6 +25,8 @@
 //!   log or a log directory the logs are asked again where they end.
 //! * The high watermark of a follower never goes back, except with the log's end.
 
+mod damage;
+mod evicting;
 pub mod follower_log;
 pub mod link;
 pub mod messages;

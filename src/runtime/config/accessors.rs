@@ -160,6 +160,7 @@ accessors! {
     pub replica_fetch_wait_max_ms: i32 = "replica.fetch.wait.max.ms";
     pub replica_high_watermark_checkpoint_interval_ms: i64 = "replica.high.watermark.checkpoint.interval.ms";
     pub replica_lag_time_max_ms: i64 = "replica.lag.time.max.ms";
+    pub replica_page_cache_bytes: i64 = "replica.page.cache.bytes";
     pub(super) replica_selector_class: maybe_text = "replica.selector.class";
     pub replica_socket_receive_buffer_bytes: i32 = "replica.socket.receive.buffer.bytes";
     pub replica_socket_timeout_ms: i32 = "replica.socket.timeout.ms";

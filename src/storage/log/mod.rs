@@ -136,6 +136,9 @@ pub mod append;
 // Appends as a follower.
 mod follow;
 
+// Takes the older records of a follower out of the page cache.
+pub mod eviction;
+
 // The batches that one call writes.
 mod write_buffer;
 

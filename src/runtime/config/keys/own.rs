@@ -34,6 +34,8 @@ pub static OWN: &[Key] = keys! {
         "How the node's own log is written: as text, or as a JSON object a line.";
     "metrics.prometheus.listener": String = "", Endpoint, Medium, ReadOnly,
         "Where monitoring is answered (GET /metrics, /status, /healthz, /readyz): host:port, or :port for every address. Empty: nowhere.";
+    "replica.page.cache.bytes": Long = "67108864", AtLeast(-1), Low, ClusterWide,
+        "How many of its newest bytes a follower keeps in the page cache. -1: as many as the system likes, as in Kafka.";
     "sasl.oauthbearer.allowed.urls": List = "", List, Medium, PerBroker,
         "The addresses from which OAUTHBEARER may fetch keys and tokens; for Kafka a switch of the Java VM.";
     "ssl.crl.location": String = "", Any, Medium, PerBroker,

@@ -1,0 +1,91 @@
+//! A follower's steps against damage in its log: it looks for all of it, and has it repaired, copied again or cut off.
+//! `partition::damage` decides which of these the replica may do.
+
+use std::sync::Arc;
+
+use super::follower_log;
+use super::position::{Failure, Position};
+use crate::clock::Clock;
+use crate::error::{Error, ErrorCode};
+use crate::log::Log;
+use crate::partition::damage::Cure;
+use crate::partition::replica::Replica;
+use crate::types::{LeaderEpoch, Millis, Offset};
+
+/// How long a replica looks for more damage, at most. Meanwhile it copies no new records, and others may fail.
+const SEARCH_MAX_MS: Millis = 60_000;
+
+/// The first offsets of the damaged segments. Reads what nobody has read since the node's start, beside the partition's
+/// actor: the replica should not leave the in-sync set again for the next damage. What it does not come to, a reader
+/// finds, or the next search.
+pub(super) async fn find_damage(
+    clock: &Clock,
+    replica: &Arc<Replica>,
+    leader_epoch: LeaderEpoch,
+) -> Vec<Offset> {
+    let asked = replica.with_log(|log| (log.view().clone(), log.repair_offset().is_some())).await;
+    // A repair that has begun knows its segments.
+    let Ok((view, false)) = asked else { return Vec::new() };
+    let (mut damaged, end) = (Vec::new(), clock.monotonic() + SEARCH_MAX_MS);
+    for segment in view.segments().iter() {
+        // Another task looks for the next leader, and without enough others in sync there is no repair.
+        let is_wanted = replica.follows(leader_epoch) && replica.is_under_repair();
+        if !is_wanted || clock.monotonic() >= end {
+            break;
+        }
+        let (base_offset, segment) = (segment.base_offset(), segment.clone());
+        let checked = crate::blocking::spawn_blocking(move || segment.is_damaged()).await;
+        damaged.extend(checked.unwrap_or(false).then_some(base_offset));
+    }
+    damaged
+}
+
+/// If readers have met damage in the log, has the damaged segments repaired, or everything from there on copied again.
+/// `damaged` has the first offsets of these segments, if somebody has looked for them.
+pub(super) fn take_damage(
+    replica: &Replica,
+    log: &mut Log,
+    damaged: Option<&[Offset]>,
+    errors: u32,
+    now: Millis,
+) -> Result<(), Failure> {
+    let mut cure = replica.take_damage().map_err(Failure::Refused)?;
+    if let Some(Cure::Repair(offset)) = cure {
+        // The replica has left the in-sync set a moment ago. The next attempt looks, and may wait for the disk.
+        let damaged = damaged.ok_or(Failure::Refused(ErrorCode::KafkaStorageError))?;
+        let repaired = log.repair(damaged.iter().copied().chain([offset]), errors, now);
+        if matches!(repaired, Ok(true)) {
+            if log.repair_offset().is_none() {
+                replica.repaired(true);
+            }
+            return Ok(());
+        }
+        tracing::warn!(partition = %replica.name, ?repaired, "damaged records cannot be repaired");
+        replica.repaired(false);
+        cure = replica.take_damage().map_err(Failure::Refused)?;
+    }
+    // A replica that is in sync again must ask for new records.
+    log.stop_repair();
+    if let Some(Cure::Recopy(offset)) = cure
+        // Retention may have deleted the segment.
+        && log.view().segments().iter().any(|segment| segment.base_offset() == offset)
+    {
+        log.recopy_from(offset);
+    }
+    Ok(())
+}
+
+/// Cuts more of a log, because a damaged batch prevents a truncation. While the replica may be elected, it keeps its
+/// records, and only asks to leave the in-sync set.
+pub(super) fn truncate_damaged(
+    replica: &Replica,
+    log: &mut Log,
+    error: Error,
+    now: Millis,
+) -> Result<Position, Error> {
+    if replica.may_be_elected() {
+        replica.report_damage(log.log_end_offset(), &error);
+        return Err(error);
+    }
+    follower_log::cut_last_segment(log, now)
+}

@@ -1,0 +1,39 @@
+//! Has a follower's older records leave the page cache, beside the partition's actor. No append waits for it.
+
+use tokio::sync::Semaphore;
+
+use crate::config::Config;
+use crate::log::Log;
+
+/// The evictions that may run at once. One that finds no room is left out: the next one of its log covers its bytes.
+static RUNNING: Semaphore = Semaphore::const_new(2);
+
+/// The newest bytes of a follower's log that stay in the page cache; none if all stay, as they do for consumers that
+/// read from followers.
+pub(super) fn kept_bytes(config: &Config) -> Option<u64> {
+    let kept = u64::try_from(config.replica_page_cache_bytes()).ok();
+    kept.filter(|_| !config.has_rack_aware_selector())
+}
+
+/// Starts the eviction that is due after an append of `appended` bytes, if any.
+pub(super) fn after_append(log: &Log, appended: usize, kept_bytes: u64) {
+    let Some(eviction) = log.eviction(appended as u64, kept_bytes) else { return };
+    let Ok(permit) = RUNNING.try_acquire() else { return };
+    drop(crate::blocking::spawn_blocking(move || {
+        eviction.run();
+        drop(permit);
+    }));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn followers_that_serve_consumers_keep_everything() {
+        let selector = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
+        assert_eq!(kept_bytes(&Config::combined([])), Some(64 << 20));
+        assert_eq!(kept_bytes(&Config::combined([("replica.selector.class", selector)])), None);
+        assert_eq!(kept_bytes(&Config::combined([("replica.page.cache.bytes", "-1")])), None);
+    }
+}
