@@ -9,7 +9,7 @@ NAMES = ("license", "licence", "copying", "copyright", "notice")
 
 
 def libraries() -> list[dict]:
-    """The packages that are linked into the program: its dependencies without those of builds and tests."""
+    """The packages that are linked into the program: its dependencies, without its own crates and those of tests."""
     rustc = subprocess.run(["rustc", "-vV"], check=True, capture_output=True, text=True).stdout
     host = next(line.removeprefix("host: ") for line in rustc.splitlines() if line.startswith("host: "))
     command = ["cargo", "metadata", "--format-version", "1", "--locked", "--filter-platform", host]
@@ -23,7 +23,7 @@ def libraries() -> list[dict]:
             if is_linked and dependency["pkg"] not in found:
                 found.add(dependency["pkg"])
                 waiting.append(dependency["pkg"])
-    packages = [package for package in metadata["packages"] if package["id"] in found - {root}]
+    packages = [package for package in metadata["packages"] if package["id"] in found and package["source"]]
     return sorted(packages, key=lambda package: (package["name"], package["version"]))
 
 

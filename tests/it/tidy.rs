@@ -1,5 +1,6 @@
 //! Style and layering as a test: what can be said about the source without running it.
 
+use std::collections::{HashMap, HashSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -7,9 +8,6 @@ use std::path::{Path, PathBuf};
 const FILE_LINES_MAX: usize = 620;
 const FUNCTION_LINES_MAX: usize = 70;
 const LINE_CHARS_MAX: usize = 120;
-/// Comments that still begin with "Who" or "What" as a noun. This number may only fall: lower it after each
-/// rewrite to the count that is left, and never raise it.
-const VAGUE_COMMENTS_MAX: usize = 2;
 
 fn sources() -> Vec<(PathBuf, String)> {
     sources_in(&["src"])
@@ -91,60 +89,131 @@ fn modules_use_only_modules_below() {
     report("layering", &complaints);
 }
 
-#[test]
-fn only_shells_know_actors_and_the_runtime() {
-    let shells = ["supervision", "client", "net", "node", "cli", "api"];
-    let mut complaints = Vec::new();
-    for (path, text) in sources() {
-        let file = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-        let layer = layer_of(&path).unwrap_or_default();
-        let is_shell =
-            shells.contains(&layer.as_str()) || file == "actor.rs" || file.ends_with("_actor.rs");
-        let is_test =
-            file == "tests.rs" || path.components().any(|part| part.as_os_str() == "tests");
-        // Handles, and the channels that an answer comes through, are all that a pure file may name.
-        let names = |line: &str| {
-            let code = line.split("//").next().unwrap_or_default();
-            (code.contains("actix") || code.contains("tokio::"))
-                && !code.contains("tokio::sync::oneshot")
-        };
-        if is_shell || is_test || path.ends_with("main.rs") {
-            continue;
-        }
-        let machine = file == "machine.rs"
-            || ["wire", "config", "metadata", "security", "log"].contains(&&*layer);
-        for (number, line) in
-            text.lines().enumerate().take_while(|(_, line)| !line.contains("#[cfg(test)]"))
-        {
-            if machine && names(line) {
-                complaints.push(format!(
-                    "{}:{}: a pure file names the runtime",
-                    path.display(),
-                    number + 1
-                ));
-            }
-        }
-    }
-    report("purity", &complaints);
+/// Whether a file has only tests, or helpers for them.
+fn is_test(path: &Path) -> bool {
+    let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+    name.ends_with("tests.rs")
+        || name == "testing.rs"
+        || path.components().any(|part| part.as_os_str() == "tests")
+}
+
+/// The numbered lines of a file without comments, and without its module of tests.
+fn code_lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
+    let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+    (1..).zip(code.lines().map(|line| line.split("//").next().unwrap_or_default()))
+}
+
+/// Whether a file must be pure: it is in one of the pure modules, or in a folder `machine`, or is called so.
+fn must_be_pure(path: &Path) -> bool {
+    const PURE: [&str; 9] = [
+        "wire",
+        "config",
+        "container",
+        "encryption",
+        "log",
+        "metadata",
+        "security",
+        "quota",
+        "group",
+    ];
+    let is_machine = path.iter().any(|part| part == "machine" || part == "machine.rs");
+    let is_pure_module = layer_of(path).is_some_and(|module| PURE.contains(&module.as_str()));
+    (is_machine || is_pure_module) && !is_test(path) && !path.starts_with("src/cli")
 }
 
 #[test]
-fn only_the_clock_reads_the_time() {
+fn pure_folders_name_no_runtime_and_no_clock() {
+    let (mut complaints, mut checked) = (Vec::new(), 0);
+    for (path, text) in sources().into_iter().filter(|(path, _)| must_be_pure(path)) {
+        checked += 1;
+        for (number, line) in code_lines(&text) {
+            // The channel that an answer comes through is all that a pure file may name.
+            let line = line.replace("tokio::sync::oneshot", "");
+            let impure = ["actix", "tokio::", "Instant::now", "SystemTime::now", "Clock::System"];
+            if let Some(name) = impure.into_iter().find(|name| line.contains(name)) {
+                complaints.push(format!("{}:{number}: names {name}", path.display()));
+            }
+        }
+    }
+    assert!(checked > 200, "the test sees only {checked} pure files");
+    report("purity", &complaints);
+}
+
+/// A simulation replaces `clock` and stops tokio's time. It can do nothing about the standard library's.
+#[test]
+fn only_the_clock_reads_real_time() {
+    // They never run in a simulation, or decide nothing in it.
+    let outside = ["clock", "logging", "cli", "traces"];
     let mut complaints = Vec::new();
     for (path, text) in sources() {
-        let layer = layer_of(&path).unwrap_or_default();
-        if ["clock", "net", "client", "cli", "supervision"].contains(&layer.as_str()) {
+        if is_test(&path)
+            || layer_of(&path).is_some_and(|module| outside.contains(&module.as_str()))
+        {
             continue;
         }
-        for (number, line) in
-            text.lines().enumerate().take_while(|(_, line)| !line.contains("#[cfg(test)]"))
-        {
-            if line.contains("SystemTime::now") || line.contains("std::time::Instant::now") {
-                complaints.push(format!("{}:{}: reads the time", path.display(), number + 1));
+        let imports = |(_, line): (usize, &str)| {
+            line.starts_with("use std::time") && line.contains("Instant")
+        };
+        let has_real_instant = code_lines(&text).any(imports);
+        for (number, line) in code_lines(&text) {
+            let instant = if has_real_instant { "Instant::now" } else { "std::time::Instant::now" };
+            if line.contains("SystemTime::now") || line.contains(instant) {
+                complaints.push(format!("{}:{number}: reads the time", path.display()));
             }
         }
     }
     report("time", &complaints);
+}
+
+/// The name of the function that a line begins, if any.
+fn function_name(line: &str) -> Option<&str> {
+    let (before, rest) = line.split_once("fn ")?;
+    let is_qualifier = |word: &str| {
+        word.starts_with("pub") || ["const", "async"].contains(&word) || word.ends_with(')')
+    };
+    let name = rest.split(['(', '<']).next()?;
+    before.split_whitespace().all(is_qualifier).then_some(name)
+}
+
+/// The compiler finds dead code only among the functions that no other crate can see.
+#[test]
+fn functions_are_public_only_for_other_crates() {
+    let all = sources_in(&["src", "tests", "bench"]);
+    let folder = |path: &Path| path.iter().take(2).collect::<PathBuf>();
+    let mut users: HashMap<&str, HashSet<PathBuf>> = HashMap::new();
+    for (path, text) in &all {
+        let code = text.lines().filter(|line| !line.trim_start().starts_with("//"));
+        let words = code.flat_map(|line| line.split(|c: char| !c.is_alphanumeric() && c != '_'));
+        for word in words.collect::<HashSet<_>>() {
+            users.entry(word).or_default().insert(folder(path));
+        }
+    }
+    let mut complaints = Vec::new();
+    for (path, text) in &all {
+        let public = code_lines(text).filter(|(_, line)| line.trim_start().starts_with("pub "));
+        for (number, name) in
+            public.filter_map(|(number, line)| Some((number, function_name(line)?)))
+        {
+            if users.get(name).is_some_and(|users| users.len() == 1) {
+                complaints.push(format!("{}:{number}: {name} must be pub(crate)", path.display()));
+            }
+        }
+    }
+    report("visibility", &complaints);
+}
+
+/// `what_is_asked_is_told_once` describes things without naming them.
+#[test]
+fn functions_and_tests_name_their_subject() {
+    let mut complaints = Vec::new();
+    for (path, text) in sources_in(&["src", "tests", "bench"]) {
+        for name in text.lines().filter_map(function_name) {
+            if name.split('_').any(|word| word == "who" || word == "what") {
+                complaints.push(format!("{}: {name}", path.display()));
+            }
+        }
+    }
+    report("riddles", &complaints);
 }
 
 #[test]
@@ -186,9 +255,6 @@ fn files_are_headed_and_short() {
 #[test]
 fn functions_fit_a_screen() {
     let mut complaints = Vec::new();
-    let is_test = |path: &Path| {
-        path.ends_with("tests.rs") || path.components().any(|part| part.as_os_str() == "tests")
-    };
     for (path, text) in sources().into_iter().filter(|(path, _)| !is_test(path)) {
         let lines: Vec<&str> = text.lines().collect();
         for (start, line) in lines.iter().enumerate() {
@@ -245,11 +311,5 @@ fn comments_name_what_they_describe() {
             found.push(format!("{}:{}: {}", path.display(), number + 1, line.trim()));
         }
     }
-    let count = found.len();
-    assert!(
-        count <= VAGUE_COMMENTS_MAX,
-        "{count} comments begin with \"Who\" or \"What\" as a noun, {VAGUE_COMMENTS_MAX} are allowed. Name the thing \
-         instead (\"The caller\", \"The response\"), and lower VAGUE_COMMENTS_MAX when fewer are left:\n{}",
-        found.join("\n")
-    );
+    report("comments that begin with Who or What as a noun; name the thing instead", &found);
 }
