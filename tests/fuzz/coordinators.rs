@@ -118,7 +118,11 @@ pub(crate) fn load(input: &[u8]) {
 fn groups(how: u8, records: &[StoredRecord]) {
     let image = Arc::new(Image::default());
     let new = || {
-        GroupMachine::new(group::settings::Settings::default(), image.clone(), Box::new(|| [7; 16]))
+        GroupMachine::new(
+            group::settings::GroupSettings::default(),
+            image.clone(),
+            Box::new(|| [7; 16]),
+        )
     };
     let mut machine = new();
     let mut replayed = new();

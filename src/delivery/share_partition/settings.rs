@@ -60,9 +60,9 @@ impl Settings {
 
     fn new(group: &ShareSettings, has_dead_letters: bool) -> Self {
         Self {
-            lock_ms: group.record_lock_duration_ms,
-            deliveries_max: i16::try_from(group.delivery_count_limit).unwrap_or(i16::MAX),
-            in_flight_max: i64::from(group.partition_max_record_locks),
+            lock_ms: group.record_lock_duration_ms.value,
+            deliveries_max: i16::try_from(group.delivery_count_limit.value).unwrap_or(i16::MAX),
+            in_flight_max: i64::from(group.partition_max_record_locks.value),
             may_renew: group.may_renew,
             has_dead_letters,
             retry_ms: 0,

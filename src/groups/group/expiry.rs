@@ -25,7 +25,7 @@ use tracing::info;
 use super::classic::{ClassicGroup, State};
 use super::kind::GroupKind;
 use super::machine::{Group, GroupMachine, Timer};
-use super::modern::ModernGroup;
+use super::modern::any::ModernGroup;
 use super::offsets::Committed;
 use super::records;
 use super::step::Step;

@@ -9,17 +9,17 @@ use std::sync::Arc;
 use tracing::info;
 
 use super::classic::{ClassicGroup, State};
-use super::consumer::group::ConsumerGroup;
+use super::consumer::protocol::ConsumerGroup;
 use super::expiry::{DeletedTopic, PAUSE_MS};
 use super::kind::GroupKind;
 use super::member_count::MemberCount;
-use super::modern::ModernGroup;
+use super::modern::any::ModernGroup;
 use super::offsets::{Offsets, ProducerId};
 use super::request::{GroupReply, GroupRequest};
-use super::settings::Settings;
-use super::share::group::ShareGroup;
+use super::settings::GroupSettings;
+use super::share::protocol::ShareGroup;
 use super::step::Step;
-use super::streams::group::StreamsGroup;
+use super::streams::protocol::StreamsGroup;
 use crate::coordinator::machine::{Decision, Machine, SettingsNow, StoredRecord, Ticket};
 use crate::error::ErrorCode;
 use crate::metadata::Image;
@@ -146,8 +146,8 @@ impl Group {
 
 /// The groups of one shard, and their offsets.
 pub struct GroupMachine {
-    pub(super) settings: Settings,
-    settings_now: Option<SettingsNow<Settings>>,
+    pub(super) settings: GroupSettings,
+    settings_now: Option<SettingsNow<GroupSettings>>,
     pub(super) randomness: Randomness,
     metrics: Arc<GroupMetrics>,
     pub(super) groups: HashMap<Arc<str>, Group>,
@@ -162,7 +162,7 @@ pub struct GroupMachine {
 
 impl GroupMachine {
     /// A shard that is about to be loaded, with the current metadata. `randomness` is used for member ids.
-    pub fn new(settings: Settings, image: Arc<Image>, randomness: Randomness) -> Self {
+    pub fn new(settings: GroupSettings, image: Arc<Image>, randomness: Randomness) -> Self {
         Self {
             settings,
             settings_now: None,
@@ -178,7 +178,7 @@ impl GroupMachine {
     }
 
     /// The same shard, with settings that can change.
-    pub fn with_live_settings(self, settings: SettingsNow<Settings>) -> Self {
+    pub fn with_live_settings(self, settings: SettingsNow<GroupSettings>) -> Self {
         Self { settings: settings(), settings_now: Some(settings), ..self }
     }
 
@@ -262,16 +262,14 @@ impl Machine for GroupMachine {
                 return step.out;
             }
             GroupRequest::ConsumerHeartbeat(heartbeat) => {
-                self.consumer_heartbeat(ticket, &heartbeat, &mut step);
-                return step.out;
+                GroupReply::ConsumerHeartbeat(self.consumer_heartbeat(&heartbeat, &mut step))
             }
             GroupRequest::Share(request) => {
                 GroupReply::Share(Box::new(self.share(*request, &mut step)))
             }
-            GroupRequest::StreamsHeartbeat(heartbeat) => {
-                self.streams_heartbeat(ticket, &heartbeat, &mut step);
-                return step.out;
-            }
+            GroupRequest::StreamsHeartbeat(heartbeat) => GroupReply::StreamsHeartbeat(Box::new(
+                self.streams_heartbeat(&heartbeat, &mut step),
+            )),
             GroupRequest::DescribeStreams { group_ids } => GroupReply::DescribeStreams(
                 group_ids.iter().map(|group| self.describe_streams(group)).collect(),
             ),
@@ -323,25 +321,17 @@ impl Machine for GroupMachine {
                 if let Some(group) = self.classic(group) {
                     group.session_ended(member, &mut step);
                 } else {
-                    self.consumer_timed_out(group, member, "the session timeout", &mut step);
-                    self.share_timed_out(group, member, &mut step);
-                    self.streams_timed_out(group, member, "the session timeout", &mut step);
+                    self.member_timed_out(group, member, "the session timeout", &mut step);
                 }
             }
             Timer::Revocation { group, member } => {
                 self.revocation_timed_out(group, member, &mut step);
-                self.streams_revocation_timed_out(group, member, &mut step);
             }
             Timer::ClassicJoin { group, member } => {
-                self.consumer_timed_out(
-                    group,
-                    member,
-                    "it has not joined again in time",
-                    &mut step,
-                );
+                self.member_timed_out(group, member, "it has not joined again in time", &mut step);
             }
             Timer::ClassicSync { group, member } => {
-                self.consumer_timed_out(group, member, "it has not synced in time", &mut step);
+                self.member_timed_out(group, member, "it has not synced in time", &mut step);
             }
             Timer::StreamsDelay(group) => self.streams_delay_ended(group, &mut step),
             Timer::Join(group) => {

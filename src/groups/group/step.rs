@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::machine::{GroupMachine, Timer};
 use super::request::GroupReply;
-use super::settings::Settings;
+use super::settings::GroupSettings;
 use crate::coordinator::machine::{Decision, StoredRecord, Ticket};
 use crate::error::ErrorCode;
 use crate::metrics::GroupMetrics;
@@ -21,9 +21,9 @@ use crate::wire::messages::sync_group::SyncGroupResponse;
 const BATCH_HEADER_BYTES: usize = 61;
 
 /// One decision that is being made.
-pub(super) struct Step {
+pub(crate) struct Step {
     /// The broker's settings.
-    pub(super) settings: Settings,
+    pub(super) settings: GroupSettings,
     /// Now.
     pub(super) now: Millis,
     /// Metrics.
@@ -35,7 +35,7 @@ pub(super) struct Step {
 }
 
 impl Step {
-    pub(super) fn new(settings: Settings, now: Millis, metrics: Arc<GroupMetrics>) -> Self {
+    pub(super) fn new(settings: GroupSettings, now: Millis, metrics: Arc<GroupMetrics>) -> Self {
         Self { settings, now, metrics, bytes: 0, out: Decision::default() }
     }
 
@@ -91,7 +91,7 @@ impl Step {
         self.cancel(Timer::Session { group: group.clone(), member: member.clone() });
     }
 
-    /// Cancels all timers of a consumer group member.
+    /// Cancels all timers of a member whose coordinator assigns.
     pub(super) fn cancel_all(&mut self, group: &Arc<str>, member: &Arc<str>) {
         self.unwatch(group, member);
         self.cancel(Timer::Revocation { group: group.clone(), member: member.clone() });

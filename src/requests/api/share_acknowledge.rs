@@ -117,7 +117,9 @@ fn respond(call: &Call, member: &Member, applied: &[Applied]) -> ShareAcknowledg
         }
     }
     ShareAcknowledgeResponse {
-        acquisition_lock_timeout_ms: share_access::settings(call, member).record_lock_duration_ms,
+        acquisition_lock_timeout_ms: share_access::settings(call, member)
+            .record_lock_duration_ms
+            .value,
         responses,
         node_endpoints: leaders.endpoints(call).into_iter().map(endpoint).collect(),
         ..Default::default()

@@ -71,7 +71,7 @@ async fn serve(call: &Call, mut request: ShareFetchRequest) -> Result<Answer, Er
     let applied = share_acknowledge::apply(call, &member, &topics, is_renewal, acknowledged).await;
     let settings = share_access::settings(call, &member);
     let mut frame =
-        Frame { throttle_time_ms: 0, lock_timeout_ms: settings.record_lock_duration_ms };
+        Frame { throttle_time_ms: 0, lock_timeout_ms: settings.record_lock_duration_ms.value };
     let mut taken = Vec::new();
     if let Some(throttle_ms) = fetch::owed(call) {
         frame.throttle_time_ms = i32::try_from(throttle_ms).unwrap_or(i32::MAX);

@@ -272,7 +272,7 @@ where
 pub(super) fn groups_spec(
     parts: &NodeParts,
 ) -> coordinator::manager_actor::ManagerSpec<GroupMachine> {
-    let settings = live_settings(&parts.current, crate::group::settings::Settings::of);
+    let settings = live_settings(&parts.current, crate::group::settings::GroupSettings::of);
     let metrics = parts.context.metrics.groups.clone();
     let member_count = MemberCount::default();
     coordinator::manager_actor::ManagerSpec {

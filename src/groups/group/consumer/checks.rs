@@ -1,15 +1,23 @@
 //! Checks heartbeats, with Kafka's errors in Kafka's order. Changes nothing.
 
-use super::group::ConsumerGroup;
-use super::member::Member;
+use super::member::Owned;
 use crate::error::{ApiError, ErrorCode};
-use crate::group::kind::GroupKind;
-use crate::group::modern::checks::{check_room, fenced, invalid, is_blank};
+use crate::group::modern::checks::{Sender, invalid};
 use crate::group::modern::member::{LEAVING, LEFT_FOR_A_WHILE};
 use crate::group::settings::ConsumerSettings;
 use crate::wire::messages::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, TopicPartitions,
 };
+
+/// The sender of the request.
+pub(super) fn sender(request: &ConsumerGroupHeartbeatRequest) -> Sender<'_> {
+    Sender {
+        group_id: &request.group_id,
+        member_id: &request.member_id,
+        instance_id: request.instance_id.as_deref(),
+        epoch: request.member_epoch,
+    }
+}
 
 /// Checks the fields of the request.
 pub(super) fn check(
@@ -19,18 +27,8 @@ pub(super) fn check(
 ) -> Result<(), ApiError> {
     let epoch = request.member_epoch;
     // In version 0 the coordinator chooses the member id. Since version 1 the client does (KIP-1082).
-    if (version >= 1 || epoch > 0 || epoch == LEAVING) && request.member_id.trim().is_empty() {
-        return Err(invalid("MemberId can't be empty."));
-    }
-    if request.group_id.trim().is_empty() {
-        return Err(invalid("GroupId can't be empty."));
-    }
-    if is_blank(&request.instance_id) {
-        return Err(invalid("InstanceId can't be empty."));
-    }
-    if is_blank(&request.rack_id) {
-        return Err(invalid("RackId can't be empty."));
-    }
+    let needs_member_id = version >= 1 || epoch > 0 || epoch == LEAVING;
+    sender(request).check(needs_member_id, request.rack_id.as_deref())?;
     if epoch == 0 {
         if request.rebalance_timeout_ms == -1 {
             return Err(invalid("RebalanceTimeoutMs must be provided in first request."));
@@ -61,44 +59,11 @@ pub(super) fn check(
     }
 }
 
-impl ConsumerGroup {
-    /// Checks that the group has room for the member. A static member that returns takes its old place.
-    pub(super) fn check_room(
-        &self,
-        member_id: &str,
-        instance_id: Option<&str>,
-        size_max: usize,
-    ) -> Result<(), ApiError> {
-        if instance_id.is_some_and(|instance| self.instances.contains_key(instance)) {
-            return Ok(());
-        }
-        check_room(GroupKind::Consumer, &self.members, member_id, size_max)
-    }
-}
-
-/// Checks a member's epoch. The previous epoch is accepted if the member may have missed the current one.
-pub(super) fn check_epoch(
-    member: &Member,
-    epoch: i32,
-    owned: Option<&[TopicPartitions]>,
-) -> Result<(), ApiError> {
-    let known = member.current.epoch;
-    let refuse =
-        |which: &str| Err(fenced(GroupKind::Consumer, which, epoch, &format!("({known})")));
-    let is_held = |topic: &TopicPartitions| {
-        let assigned = member.current.assigned.get(&topic.topic_id);
-        assigned.is_some_and(|held| topic.partitions.iter().all(|id| held.contains_key(id)))
+/// Whether the request reports the member's partitions, and all of them are `assigned`.
+pub(super) fn claims_only(request: &ConsumerGroupHeartbeatRequest, assigned: &Owned) -> bool {
+    let is_assigned = |topic: &TopicPartitions| {
+        let known = assigned.get(&topic.topic_id);
+        known.is_some_and(|known| topic.partitions.iter().all(|id| known.contains_key(id)))
     };
-    // The response with the new epoch was lost. The previous one is accepted if the member claims no other partitions.
-    let is_late_answer = || {
-        epoch == member.current.previous_epoch
-            && owned.is_some_and(|owned| owned.iter().all(is_held))
-    };
-    match epoch {
-        // The member joins anew, whatever its epoch was.
-        0 => Ok(()),
-        _ if epoch > known => refuse("greater"),
-        _ if epoch < known && !is_late_answer() => refuse("smaller"),
-        _ => Ok(()),
-    }
+    request.topic_partitions.as_ref().is_some_and(|owned| owned.iter().all(is_assigned))
 }

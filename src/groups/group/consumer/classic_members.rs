@@ -10,14 +10,15 @@ use std::sync::Arc;
 use tracing::info;
 
 use super::classic_protocol;
-use super::group::{ConsumerGroup, State};
 use super::heartbeat::Inputs;
 use super::member::{ClassicProtocol, Member, Subscription};
+use super::protocol::ConsumerGroup;
 use crate::coordinator::machine::Ticket;
 use crate::error::ErrorCode;
 use crate::group::classic::CONSUMER;
 use crate::group::machine::{Group, GroupMachine, Timer};
 use crate::group::member::{keep, rebalance_timeout_ms};
+use crate::group::modern::group::State;
 use crate::group::modern::member::MemberState;
 use crate::group::request::{GroupReply, RequestContext};
 use crate::group::step::Step;
@@ -72,7 +73,7 @@ impl GroupMachine {
             Ok(member) => member,
             Err(code) => return step.refuse_sync(ticket, code),
         };
-        let spoken = member.subscription.classic.clone();
+        let spoken = member.profile.classic.clone();
         let metadata = spoken.as_ref().and_then(|spoken| spoken.protocols.first());
         let metadata = metadata.map(|(_, metadata)| metadata.clone()).unwrap_or_default();
         let target = classic_protocol::target_of(&member.current.assigned);
@@ -109,9 +110,9 @@ impl GroupMachine {
             || group.can_assign(settings, step.now)
             || match member.current.state {
                 // The next JoinGroup reports the revoked partitions.
-                MemberState::UnrevokedPartitions => true,
+                MemberState::Unrevoked => true,
                 // Rejoining is useless until another member has revoked a partition.
-                MemberState::UnreleasedPartitions => !group.waits_for_others(&member),
+                MemberState::Unreleased => !group.waits_for_others(&member),
                 _ => false,
             };
         if must_rejoin {
@@ -150,15 +151,13 @@ impl GroupMachine {
         }
         gone.sort_unstable();
         gone.dedup();
-        let image = self.image.clone();
-        let settings = step.settings.consumer.of_group(&image, group_id);
-        self.fence(group_id, &gone, Inputs { image: &image, settings }, step);
+        self.fence(group_id, &gone, step);
         response
     }
 }
 
 fn session_ms(member: &Member) -> Millis {
-    member.subscription.classic.as_ref().map_or(0, |spoken| Millis::from(spoken.session_timeout_ms))
+    member.profile.classic.as_ref().map_or(0, |spoken| Millis::from(spoken.session_timeout_ms))
 }
 
 impl ConsumerGroup {
@@ -206,7 +205,7 @@ impl ConsumerGroup {
     /// Starts the time limit for rejoining. Repeated calls do not extend it.
     fn expect_rejoin(&mut self, member: &Member, step: &mut Step) {
         if self.volatile.called.insert(member.id.clone()) {
-            let after_ms = Millis::from(member.subscription.rebalance_timeout_ms);
+            let after_ms = Millis::from(member.profile.rebalance_timeout_ms);
             let timer = Timer::ClassicJoin { group: self.id.clone(), member: member.id.clone() };
             step.wake(timer, after_ms);
         }
@@ -222,7 +221,7 @@ impl ConsumerGroup {
         if member.current.epoch != request.generation_id {
             return Err(ErrorCode::IllegalGeneration);
         }
-        let spoken = member.subscription.classic.as_ref();
+        let spoken = member.profile.classic.as_ref();
         let protocol = spoken.and_then(|spoken| spoken.protocols.first()).map(|(name, _)| name);
         let is_other_type = request.protocol_type.as_deref().is_some_and(|kind| kind != CONSUMER);
         let is_other_name =
@@ -232,7 +231,7 @@ impl ConsumerGroup {
         }
         // A member that must revoke partitions needs its assignment first, to know the others.
         if self.epochs.assignment > member.current.epoch
-            && member.current.state != MemberState::UnrevokedPartitions
+            && member.current.state != MemberState::Unrevoked
         {
             self.expect_rejoin(&member, step);
             return Err(ErrorCode::RebalanceInProgress);
@@ -242,7 +241,7 @@ impl ConsumerGroup {
 
     /// Whether the classic members would still have a common protocol with this one.
     fn supports(&self, request: &JoinGroupRequest) -> bool {
-        let spoken = || self.members.values().filter_map(|m| m.subscription.classic.as_ref());
+        let spoken = || self.members.values().filter_map(|m| m.profile.classic.as_ref());
         let mut common: HashSet<&str> =
             request.protocols.iter().map(|protocol| protocol.name.as_str()).collect();
         for classic in spoken() {
@@ -268,7 +267,7 @@ impl ConsumerGroup {
             return Err(refuse(ErrorCode::InconsistentGroupProtocol));
         }
         let instance_id = request.group_instance_id.as_deref();
-        self.check_room(&member_id, instance_id, inputs.settings.size_max)
+        self.check_room(&member_id, instance_id, inputs.settings.common.size_max)
             .map_err(|error| (error.code, String::new()))?;
         if !self.supports(request) {
             return Err(refuse(ErrorCode::InconsistentGroupProtocol));
@@ -288,11 +287,10 @@ impl ConsumerGroup {
             _ => None,
         };
         if let Some(old) = replaced {
-            self.replace(&old, &member_id, step);
+            self.replace_member(&old, &member_id, step);
         }
-        let before = self.members.get(&member_id).cloned();
-        let before = before.unwrap_or_else(|| Member::new(member_id.clone()));
-        let subscription = updated_subscription(&before.subscription, request, context, &wanted);
+        let before = self.member_or_new(&member_id);
+        let subscription = updated_subscription(&before.profile, request, context, &wanted);
         // The member has no regular expression, but those of others may be due.
         let changed = self.subscribe_anew(&before, subscription, &context.filter, inputs, step);
         self.assign_if_due(inputs, step);
@@ -317,13 +315,13 @@ impl ConsumerGroup {
 }
 
 fn updated_subscription(
-    before: &Arc<Subscription>,
+    before: &Subscription,
     request: &JoinGroupRequest,
     context: &RequestContext,
     wanted: &crate::wire::stored::consumer_protocol::ConsumerProtocolSubscription,
-) -> Arc<Subscription> {
+) -> Subscription {
     let protocols = keep(&request.protocols).into_iter();
-    let mut subscription = before.as_ref().clone();
+    let mut subscription = before.clone();
     if let Some(instance) = &request.group_instance_id {
         subscription.instance_id = Some(instance.as_str().into());
     }
@@ -340,5 +338,5 @@ fn updated_subscription(
         session_timeout_ms: request.session_timeout_ms,
         protocols: protocols.map(|protocol| (protocol.name, protocol.metadata)).collect(),
     });
-    if subscription == **before { before.clone() } else { Arc::new(subscription) }
+    subscription
 }

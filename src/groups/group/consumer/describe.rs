@@ -1,32 +1,26 @@
 //! ConsumerGroupDescribe.
 
-use crate::error::ErrorCode;
-use crate::group::machine::{Group, GroupMachine};
+use crate::group::machine::GroupMachine;
 use crate::metadata::Image;
 use crate::types::{PartitionId, TopicId};
 use crate::wire::messages::consumer_group_describe::{
     Assignment, DescribedGroup, Member as DescribedMember, TopicPartitions,
 };
 
-use super::group::ConsumerGroup;
 use super::member::Member;
+use super::protocol::{Consumer, ConsumerGroup};
 
 impl GroupMachine {
     /// Describes one group.
     pub(in crate::group) fn describe_consumer(&self, group_id: &str) -> DescribedGroup {
-        let message = match self.groups.get(group_id) {
-            Some(Group::Consumer(group)) => {
-                let default = self.settings.consumer.assignor().name();
-                return described(group, &self.image, default);
-            }
-            Some(_) => format!("Group {group_id} is not a consumer group."),
-            None => format!("Group {group_id} not found."),
-        };
-        DescribedGroup {
-            group_id: group_id.into(),
-            error_code: ErrorCode::GroupIdNotFound.code(),
-            error_message: Some(message),
-            ..DescribedGroup::default()
+        match self.group::<Consumer>(group_id) {
+            Ok(group) => described(group, &self.image, self.settings.consumer.assignor().name()),
+            Err(error) => DescribedGroup {
+                group_id: group_id.into(),
+                error_code: error.code.code(),
+                error_message: Some(error.text().into()),
+                ..DescribedGroup::default()
+            },
         }
     }
 }
@@ -44,7 +38,7 @@ fn described(group: &ConsumerGroup, image: &Image, default: &str) -> DescribedGr
 }
 
 fn member_of(group: &ConsumerGroup, member: &Member, image: &Image) -> DescribedMember {
-    let subscription = &member.subscription;
+    let subscription = &member.profile;
     let assigned = member
         .current
         .assigned

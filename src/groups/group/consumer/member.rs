@@ -8,9 +8,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::group::modern::member::MemberState;
+use super::protocol::Consumer;
+use crate::group::modern::member;
 use crate::types::{PartitionId, TopicId};
 
+/// A member of a consumer group.
+pub(crate) type Member = member::Member<Consumer>;
+/// The current assignment of a member.
+pub(crate) type Current = member::Current<Consumer>;
 /// Partitions of a member, each with the group epoch at which it was assigned.
 pub(crate) type Owned = BTreeMap<TopicId, BTreeMap<PartitionId, i32>>;
 
@@ -24,7 +29,7 @@ pub(crate) struct ClassicProtocol {
 }
 
 /// The subscription and description of a member.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Subscription {
     /// The `group.instance.id` of a static member.
     pub(crate) instance_id: Option<Arc<str>>,
@@ -46,73 +51,28 @@ pub(crate) struct Subscription {
     pub(crate) classic: Option<ClassicProtocol>,
 }
 
-/// The current assignment of a member.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Current {
-    /// The epoch of its assignment.
-    pub(crate) epoch: i32,
-    /// The epoch before that one.
-    pub(crate) previous_epoch: i32,
-    /// The member's state.
-    pub(crate) state: MemberState,
-    /// Its partitions.
-    pub(crate) assigned: Owned,
-    /// The partitions that it must revoke.
-    pub(crate) revoking: Owned,
+impl Default for Subscription {
+    fn default() -> Self {
+        Self {
+            instance_id: None,
+            rack_id: None,
+            client_id: String::new(),
+            client_host: String::new(),
+            topics: BTreeSet::new(),
+            regex: String::new(),
+            rebalance_timeout_ms: -1,
+            assignor: None,
+            classic: None,
+        }
+    }
 }
 
 impl Current {
-    /// All partitions that the member has, or must still revoke.
-    pub(crate) fn partitions(&self) -> impl Iterator<Item = (TopicId, PartitionId)> {
-        partitions(&self.assigned).chain(partitions(&self.revoking))
-    }
-
     /// Whether the member has the partition, or must still revoke it.
     pub(crate) fn has(&self, topic: TopicId, partition: PartitionId) -> bool {
         let holds =
             |owned: &Owned| owned.get(&topic).is_some_and(|ids| ids.contains_key(&partition));
         holds(&self.assigned) || holds(&self.revoking)
-    }
-}
-
-impl Default for Current {
-    fn default() -> Self {
-        Self {
-            epoch: 0,
-            previous_epoch: -1,
-            state: MemberState::Stable,
-            assigned: Owned::new(),
-            revoking: Owned::new(),
-        }
-    }
-}
-
-/// A member of a consumer group.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Member {
-    /// Its member id.
-    pub(crate) id: Arc<str>,
-    /// Its subscription.
-    pub(crate) subscription: Arc<Subscription>,
-    /// Its current assignment.
-    pub(crate) current: Current,
-}
-
-impl Member {
-    /// A new member.
-    pub(crate) fn new(id: Arc<str>) -> Self {
-        let subscription = Subscription { rebalance_timeout_ms: -1, ..Subscription::default() };
-        Self { id, subscription: Arc::new(subscription), current: Current::default() }
-    }
-
-    /// Whether it has its whole assignment of this epoch.
-    pub(crate) fn is_reconciled_to(&self, epoch: i32) -> bool {
-        self.current.state == MemberState::Stable && self.current.epoch == epoch
-    }
-
-    /// Whether it uses the classic protocol.
-    pub(crate) fn is_classic(&self) -> bool {
-        self.subscription.classic.is_some()
     }
 }
 

@@ -12,16 +12,17 @@ use bytes::Bytes;
 use tracing::info;
 
 use super::classic_protocol;
-use super::group::ConsumerGroup;
 use super::member::{ClassicProtocol, Current, Subscription};
+use super::protocol::ConsumerGroup;
 use crate::error::{ApiError, ErrorCode};
 use crate::group::classic::{CONSUMER, ClassicGroup, State};
 use crate::group::kind::GroupKind;
 use crate::group::machine::{Group, GroupMachine, Timer};
 use crate::group::member::Member as ClassicMember;
-use crate::group::modern::ModernGroup;
-use crate::group::modern::checks::{check_room, not_found};
+use crate::group::modern::any::{ModernGroup, other_kind};
+use crate::group::modern::checks::{check_size, not_found};
 use crate::group::modern::member::MemberState;
+use crate::group::modern::records::Change;
 use crate::group::records;
 use crate::group::settings::ConsumerSettings;
 use crate::group::step::Step;
@@ -54,9 +55,7 @@ impl GroupMachine {
                 info!(group = group_id, "a classic group becomes a consumer group");
                 made
             }
-            Some(_) => {
-                return Err(not_found(format!("Group {group_id} is not a consumer group.")));
-            }
+            Some(_) => return Err(other_kind(GroupKind::Consumer, group_id)),
         };
         self.groups.insert(id, Group::Consumer(Box::new(made)));
         Ok(())
@@ -65,7 +64,7 @@ impl GroupMachine {
     /// Downgrades the group if only classic members remain without the members `without`, which are sorted. Returns
     /// false if the group stays as it is. The remaining members must rejoin, unless `is_settled`: then they already
     /// have their target assignments.
-    pub(super) fn downgrade_without(
+    pub(in crate::group) fn downgrade_without(
         &mut self,
         group_id: &str,
         members: &[Arc<str>],
@@ -114,7 +113,7 @@ fn check_upgrade(group: &ClassicGroup, settings: &ConsumerSettings) -> Result<()
         "online upgrade is disabled"
     } else if !group.is_consumers() {
         "the group does not use the consumer embedded protocol"
-    } else if group.members.len() > settings.size_max {
+    } else if group.members.len() > settings.common.size_max {
         "the group size exceeds the consumer group maximum size"
     } else {
         return Ok(());
@@ -155,8 +154,8 @@ fn upgraded(
     }
     let instance_id = newcomer.instance_id.as_deref();
     if !instance_id.is_some_and(|instance| classic.instances.contains_key(instance)) {
-        let size_max = step.settings.consumer.size_max;
-        check_room(GroupKind::Consumer, &classic.members, &newcomer.member_id, size_max)?;
+        let size_max = step.settings.consumer.common.size_max;
+        check_size(GroupKind::Consumer, &classic.members, &newcomer.member_id, size_max)?;
     }
     // All checks are done. Up to here the classic group is unchanged.
     answer_waiting(classic, step);
@@ -164,7 +163,7 @@ fn upgraded(
     let out = &mut step.out.records;
     out.push(records::group_tombstone(&classic.id));
     for (id, subscription, _) in &members {
-        group.write_member(id, Arc::new(subscription.clone()), out);
+        group.write(Change::Profile(id.clone(), Some(Arc::new(subscription.clone()))), out);
     }
     group.write_epoch(generation, 0, out);
     // An assignor of clients may have given a partition to several members. The first one keeps it.
@@ -175,9 +174,9 @@ fn upgraded(
             partitions.retain(|partition| taken.insert((*topic, *partition)));
         }
         target.retain(|_, partitions| !partitions.is_empty());
-        group.write_target(id, target, out);
+        group.write(Change::Target(id.clone(), Some(target)), out);
     }
-    group.write_target_epoch(generation, 0, out);
+    group.write_target_epoch(0, out);
     for (id, _, assigned) in members {
         let current = Current {
             epoch: generation,
@@ -186,7 +185,7 @@ fn upgraded(
             assigned,
             ..Current::default()
         };
-        group.write_current(&id, current, out);
+        group.write(Change::Current(id, Some(current)), out);
     }
     debug_assert_eq!(group.members.len(), classic.members.len(), "{}: somebody is lost", group.id);
     Ok(group)
@@ -253,7 +252,7 @@ fn downgraded(
     classic.generation = group.epochs.group;
     for member in group.members.values().filter(|member| without.binary_search(&member.id).is_err())
     {
-        let Some(spoken) = &member.subscription.classic else { continue };
+        let Some(spoken) = &member.profile.classic else { continue };
         let protocol = |(name, metadata): &(String, Bytes)| JoinGroupRequestProtocol {
             name: name.clone(),
             metadata: metadata.clone(),
@@ -261,10 +260,10 @@ fn downgraded(
         };
         let member = ClassicMember {
             id: member.id.clone(),
-            instance_id: member.subscription.instance_id.clone(),
-            client_id: member.subscription.client_id.clone(),
-            client_host: member.subscription.client_host.clone(),
-            rebalance_timeout_ms: member.subscription.rebalance_timeout_ms,
+            instance_id: member.profile.instance_id.clone(),
+            client_id: member.profile.client_id.clone(),
+            client_host: member.profile.client_host.clone(),
+            rebalance_timeout_ms: member.profile.rebalance_timeout_ms,
             session_timeout_ms: spoken.session_timeout_ms,
             protocols: spoken.protocols.iter().map(protocol).collect(),
             assignment: Bytes::new(),

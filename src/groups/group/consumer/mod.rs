@@ -3,20 +3,20 @@
 //!
 //! A request goes through [`heartbeat`]: update the member's subscription, raise the group's epoch if necessary,
 //! compute the target assignment ([`assign`], [`uniform`], [`range`]), and move the member towards it ([`reconcile`]).
-//! Each step changes the [`group`] in memory and writes a record ([`records`]). A new shard replays the records and
+//! Each step changes the group in memory and writes a record ([`records`]). A new shard replays the records and
 //! gets the same group. While the shard runs, committed records change nothing.
 //!
 //! Never reads a clock, never waits, never does input or output.
 //!
 //! # Reading order
 //!
-//! 1. `member` and `group`: the state. Each change is one method that updates memory and writes the record.
+//! 1. [`super::modern`], then `member` and `protocol`: the state.
 //! 2. [`heartbeat`] with `checks`: the only request of this protocol. `subscription`: changes of subscriptions, and the
 //!    group's epoch.
 //! 3. `target`: computes the target assignment. [`assign`], `range`, `uniform` and `uniform_mixed` are the assignors.
 //! 4. `reconcile`: moves a member from its current assignment to its target, while other members do the same.
 //! 5. `classic_members`, `migrate` and `classic_protocol`: members of the classic protocol in a consumer group.
-//! 6. [`regex`], `describe`, `records`. `modern` answers what the machine asks of all such groups.
+//! 6. [`regex`], `describe`, `records`.
 //!
 //! # Three epochs
 //!
@@ -34,12 +34,12 @@
 //! ```text
 //!              the target has changed, and the member must revoke partitions
 //!   ┌────────┐ ────────────────────────────────────────────────▶ ┌─────────────────────┐   rebalance
-//!   │ Stable │                                                   │ UnrevokedPartitions │ ── timeout ──▶ fenced
+//!   │ Stable │                                                   │      Unrevoked      │ ── timeout ──▶ fenced
 //!   └────────┘ ◀─────────╮                                       └─────────────────────┘
 //!       │                │ all its partitions are free                │ the member has revoked them
 //!       │ nothing to     │                                            │ and reaches the assignment epoch
 //!       │ revoke, but    ╰──────────── ┌──────────────────────┐ ◀─────╯
-//!       ╰ other members still have ──▶ │ UnreleasedPartitions │
+//!       ╰ other members still have ──▶ │      Unreleased      │
 //!         some of its partitions       └──────────────────────┘
 //! ```
 //!
@@ -66,16 +66,14 @@ mod classic_members;
 mod describe;
 // The consumer protocol within the classic protocol.
 mod classic_protocol;
-// The state of one group.
-pub(crate) mod group;
 // ConsumerGroupHeartbeat.
 pub mod heartbeat;
 // One member.
 pub(crate) mod member;
 // Migration between the classic protocol and this one.
 mod migrate;
-// The methods that the machine needs of every group whose coordinator assigns.
-mod modern;
+// The state of one group.
+pub(crate) mod protocol;
 // The assignor `range`.
 mod range;
 // The steps of a member towards its target assignment.

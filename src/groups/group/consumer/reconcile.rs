@@ -39,11 +39,9 @@ impl Reconciler<'_> {
         let current = self.current;
         Ok(match current.state {
             MemberState::Stable if current.epoch != self.target_epoch => self.next(current.epoch),
-            MemberState::UnrevokedPartitions if !self.owns_any(&current.revoking) => {
-                self.next(current.epoch)
-            }
-            MemberState::UnreleasedPartitions => self.next(current.epoch),
-            MemberState::Stable | MemberState::UnrevokedPartitions => {
+            MemberState::Unrevoked if !self.owns_any(&current.revoking) => self.next(current.epoch),
+            MemberState::Unreleased => self.next(current.epoch),
+            MemberState::Stable | MemberState::Unrevoked => {
                 if self.has_subscription_changed {
                     self.drop_unsubscribed()
                 } else {
@@ -93,7 +91,7 @@ impl Reconciler<'_> {
         }
         let epoch = self.current.epoch;
         if self.owns_any(&revoking) {
-            self.moved(epoch, MemberState::UnrevokedPartitions, assigned, revoking)
+            self.moved(epoch, MemberState::Unrevoked, assigned, revoking)
         } else {
             // The member no longer has them, so it need not revoke them.
             let revoking = self.current.revoking.clone();
@@ -141,12 +139,12 @@ impl Reconciler<'_> {
         // The epoch does not change until the partitions are revoked, because the member's commits belong to its old
         // assignment.
         if !revoking.is_empty() && self.owns_any(&revoking) {
-            return self.moved(epoch, MemberState::UnrevokedPartitions, assigned, revoking);
+            return self.moved(epoch, MemberState::Unrevoked, assigned, revoking);
         }
         for (topic, partition) in pending {
             assigned.entry(topic).or_default().insert(partition, self.target_epoch);
         }
-        let state = if waits { MemberState::UnreleasedPartitions } else { MemberState::Stable };
+        let state = if waits { MemberState::Unreleased } else { MemberState::Stable };
         self.moved(self.target_epoch, state, assigned, Owned::new())
     }
 }

@@ -1,12 +1,15 @@
 //! Keys and values of consumer groups, in the format of Kafka 4.3.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use super::member::{ClassicProtocol, Current, Owned, Subscription};
+use super::protocol::Consumer;
 use super::regex::Resolved;
+use crate::group::kind::GroupKind;
 use crate::group::modern::assign::Target;
 use crate::group::modern::member::MemberState;
-use crate::group::modern::records::group_records;
+use crate::group::modern::records::{Change, change_records, group_records};
 use crate::wire::stored::group::{
     ClassicMemberMetadata, ClassicProtocol as StoredProtocol,
     ConsumerGroupCurrentMemberAssignmentKey, ConsumerGroupCurrentMemberAssignmentValue,
@@ -15,32 +18,35 @@ use crate::wire::stored::group::{
     ConsumerGroupPartitionMetadataValue, ConsumerGroupRegularExpressionKey,
     ConsumerGroupRegularExpressionValue, ConsumerGroupTargetAssignmentMemberKey,
     ConsumerGroupTargetAssignmentMemberValue, ConsumerGroupTargetAssignmentMetadataKey,
-    ConsumerGroupTargetAssignmentMetadataValue, TopicPartition, TopicPartitions,
+    ConsumerGroupTargetAssignmentMetadataValue, GroupKey, GroupValue, TopicPartition,
+    TopicPartitions,
 };
+
+change_records! {
+    Consumer;
+    Profile: ConsumerGroupMemberMetadata(ConsumerGroupMemberMetadataKey)
+        by write_member, read_member;
+    Target: ConsumerGroupTargetAssignmentMember(ConsumerGroupTargetAssignmentMemberKey)
+        by write_target, read_target;
+    Current: ConsumerGroupCurrentMemberAssignment(ConsumerGroupCurrentMemberAssignmentKey)
+        by write_current, read_current;
+    => TargetEpoch: ConsumerGroupTargetAssignmentMetadata(
+        ConsumerGroupTargetAssignmentMetadataKey, ConsumerGroupTargetAssignmentMetadataValue
+    );
+}
 
 group_records! {
     /// The group's epoch, and the hash of its topics.
     metadata(): ConsumerGroupMetadataKey => ConsumerGroupMetadataValue;
     /// The topics' partitions, which Kafka wrote before 4.1. Only tombstones are written.
     partition_metadata(): ConsumerGroupPartitionMetadataKey => ConsumerGroupPartitionMetadataValue;
-    /// A member's subscription.
-    member(member_id): ConsumerGroupMemberMetadataKey => ConsumerGroupMemberMetadataValue;
-    /// The epoch and the time of the target assignment.
-    target_epoch():
-        ConsumerGroupTargetAssignmentMetadataKey => ConsumerGroupTargetAssignmentMetadataValue;
-    /// A member's target assignment.
-    target(member_id):
-        ConsumerGroupTargetAssignmentMemberKey => ConsumerGroupTargetAssignmentMemberValue;
-    /// A member's current assignment.
-    current(member_id):
-        ConsumerGroupCurrentMemberAssignmentKey => ConsumerGroupCurrentMemberAssignmentValue;
     /// The topics of a regular expression.
     regex(regular_expression):
         ConsumerGroupRegularExpressionKey => ConsumerGroupRegularExpressionValue;
 }
 
 /// Writes a member's subscription.
-pub(super) fn write_member(subscription: &Subscription) -> ConsumerGroupMemberMetadataValue {
+fn write_member(subscription: &Subscription) -> ConsumerGroupMemberMetadataValue {
     let classic = subscription.classic.as_ref().map(|classic| ClassicMemberMetadata {
         session_timeout_ms: classic.session_timeout_ms,
         supported_protocols: classic
@@ -69,8 +75,8 @@ pub(super) fn write_member(subscription: &Subscription) -> ConsumerGroupMemberMe
 }
 
 /// Reads a member's subscription.
-pub(super) fn read_member(value: ConsumerGroupMemberMetadataValue) -> Subscription {
-    Subscription {
+fn read_member(value: ConsumerGroupMemberMetadataValue) -> Arc<Subscription> {
+    Arc::new(Subscription {
         instance_id: value.instance_id.map(Into::into),
         rack_id: value.rack_id,
         client_id: value.client_id,
@@ -87,11 +93,11 @@ pub(super) fn read_member(value: ConsumerGroupMemberMetadataValue) -> Subscripti
                 .map(|protocol| (protocol.name, bytes::Bytes::copy_from_slice(&protocol.metadata)))
                 .collect(),
         }),
-    }
+    })
 }
 
 /// Writes a member's target assignment.
-pub(super) fn write_target(target: &Target) -> ConsumerGroupTargetAssignmentMemberValue {
+fn write_target(target: &Target) -> ConsumerGroupTargetAssignmentMemberValue {
     let topics = target.iter().map(|(topic_id, partitions)| TopicPartition {
         topic_id: *topic_id,
         partitions: partitions.iter().copied().collect(),
@@ -104,17 +110,17 @@ pub(super) fn write_target(target: &Target) -> ConsumerGroupTargetAssignmentMemb
 }
 
 /// Reads a member's target assignment.
-pub(super) fn read_target(value: ConsumerGroupTargetAssignmentMemberValue) -> Target {
+fn read_target(value: ConsumerGroupTargetAssignmentMemberValue) -> Target {
     let topics = value.topic_partitions.into_iter();
     topics.map(|topic| (topic.topic_id, topic.partitions.into_iter().collect())).collect()
 }
 
 /// Writes a member's current assignment.
-pub(super) fn write_current(current: &Current) -> ConsumerGroupCurrentMemberAssignmentValue {
+fn write_current(current: &Current) -> ConsumerGroupCurrentMemberAssignmentValue {
     ConsumerGroupCurrentMemberAssignmentValue {
         member_epoch: current.epoch,
         previous_member_epoch: current.previous_epoch,
-        state: current.state.code(),
+        state: current.state.code(GroupKind::Consumer),
         assigned_partitions: write_owned(&current.assigned),
         partitions_pending_revocation: write_owned(&current.revoking),
         ..Default::default()
@@ -122,11 +128,11 @@ pub(super) fn write_current(current: &Current) -> ConsumerGroupCurrentMemberAssi
 }
 
 /// Reads a member's current assignment.
-pub(super) fn read_current(value: ConsumerGroupCurrentMemberAssignmentValue) -> Current {
+fn read_current(value: ConsumerGroupCurrentMemberAssignmentValue) -> Current {
     Current {
         epoch: value.member_epoch,
         previous_epoch: value.previous_member_epoch,
-        state: MemberState::from_code(value.state),
+        state: MemberState::from_code(value.state, GroupKind::Consumer),
         assigned: read_owned(value.assigned_partitions, value.member_epoch),
         revoking: read_owned(value.partitions_pending_revocation, value.member_epoch),
     }
@@ -163,4 +169,10 @@ pub(super) fn write_regex(resolved: &Resolved) -> ConsumerGroupRegularExpression
         timestamp: resolved.timestamp,
         ..Default::default()
     }
+}
+
+/// Reads the topics of a regular expression.
+pub(super) fn read_regex(value: ConsumerGroupRegularExpressionValue) -> Resolved {
+    let topics = value.topics.into_iter().collect();
+    Resolved { topics, version: value.version, timestamp: value.timestamp }
 }

@@ -3,13 +3,11 @@
 //!
 //! Assigns nothing. The new epoch shows that an assignment is due.
 
-use std::sync::Arc;
-
 use tracing::debug;
 
-use super::group::ConsumerGroup;
 use super::heartbeat::Inputs;
 use super::member::{Member, Subscription};
+use super::protocol::ConsumerGroup;
 use super::regex::{self, Resolved, TopicFilter};
 use crate::group::modern::hash::hash_of;
 use crate::group::request::RequestContext;
@@ -23,24 +21,21 @@ impl ConsumerGroup {
     pub(super) fn subscribe_anew(
         &mut self,
         before: &Member,
-        subscription: Arc<Subscription>,
+        subscription: Subscription,
         filter: &TopicFilter,
         inputs: Inputs<'_>,
         step: &mut Step,
     ) -> bool {
-        let is_new = !self.members.contains_key(&before.id);
-        let names_changed = subscription.topics != before.subscription.topics;
-        let regex_changed = subscription.regex != before.subscription.regex;
+        let names_changed = subscription.topics != before.profile.topics;
+        let regex_changed = subscription.regex != before.profile.regex;
         // If the topic names have changed too, the expression waits for the next heartbeat. Kafka resolves expressions
         // on another thread, and clients' tests expect the two steps.
         let later = (regex_changed && names_changed && !subscription.topics.is_empty())
             .then(|| subscription.regex.clone());
         let default = inputs.settings.assignor();
-        let assignor = (subscription.assignor != before.subscription.assignor)
+        let assignor = (subscription.assignor != before.profile.assignor)
             .then(|| self.preferred_assignor(default));
-        if is_new || !Arc::ptr_eq(&subscription, &before.subscription) {
-            self.write_member(&before.id, subscription, &mut step.out.records);
-        }
+        self.store_profile(&before.id, subscription, step);
         let is_other_assignor =
             assignor.is_some_and(|former| former != self.preferred_assignor(default));
         if regex_changed {
@@ -49,8 +44,8 @@ impl ConsumerGroup {
         let resolved_anew = self.resolve(later.as_deref(), filter, inputs, step);
         let changed = names_changed || regex_changed;
         let must = changed || resolved_anew || is_other_assignor || self.epochs.group == 0;
-        self.bump_if(must, inputs, step);
-        self.volatile.is_fresh = true;
+        self.bump_if(must, inputs.image, step);
+        self.is_fresh = true;
         changed
     }
 
@@ -68,19 +63,20 @@ impl ConsumerGroup {
             None => later != Some(expression),
             Some(known) => {
                 step.now >= known.timestamp.saturating_add(refresh_ms)
-                    || !self.volatile.is_fresh && known.version < inputs.image.provenance.offset
+                    || !self.is_fresh && known.version < inputs.image.provenance.offset
             }
         };
         let due: Vec<String> = self
+            .own
             .regexes
             .keys()
-            .filter(|expression| is_due(expression, self.resolved.get(*expression)))
+            .filter(|expression| is_due(expression, self.own.resolved.get(*expression)))
             .cloned()
             .collect();
         let mut changed = false;
         for expression in due {
             let topics = regex::resolve(&expression, filter, inputs.image);
-            let known = self.resolved.get(&expression);
+            let known = self.own.resolved.get(&expression);
             let is_same = known.is_some_and(|known| known.topics == topics);
             let is_old =
                 known.is_none_or(|known| step.now >= known.timestamp.saturating_add(refresh_ms));
@@ -88,40 +84,36 @@ impl ConsumerGroup {
             if !is_same || is_old {
                 let (version, timestamp) = (inputs.image.provenance.offset, step.now);
                 let resolved = Resolved { topics, version, timestamp };
-                self.write_regex(&expression, Some(resolved), &mut step.out.records);
+                self.write_regex(expression, resolved, &mut step.out.records);
             }
         }
         changed
     }
 
     /// Raises the group's epoch if `must` is set, or if its topics have changed.
-    pub(super) fn bump_if(&mut self, must: bool, inputs: Inputs<'_>, step: &mut Step) {
-        if !must && self.volatile.is_fresh {
+    pub(super) fn bump_if(&mut self, must: bool, image: &Image, step: &mut Step) {
+        if !must && self.is_fresh {
             return;
         }
-        let hash = self.current_hash(inputs.image);
+        let hash = hash_of(self.subscribed().into_iter(), image);
         if must || hash != self.epochs.metadata_hash {
             // In Kafka a new group begins with epoch 2.
             let epoch = self.epochs.group.max(1).saturating_add(1);
             self.write_epoch(epoch, hash, &mut step.out.records);
-            self.volatile.changed_at = step.now;
+            self.changed_at = step.now;
             step.metrics.consumer_rebalances.add(1);
             debug!(group = %self.id, epoch = self.epochs.group, "the group is to be assigned anew");
         }
-    }
-
-    fn current_hash(&self, image: &Image) -> i64 {
-        hash_of(self.subscribed().into_iter(), image)
     }
 }
 
 /// The subscription after this request. Missing fields keep their value.
 pub(super) fn updated(
-    before: &Arc<Subscription>,
+    before: &Subscription,
     request: &ConsumerGroupHeartbeatRequest,
     context: &RequestContext,
-) -> Arc<Subscription> {
-    let mut subscription = before.as_ref().clone();
+) -> Subscription {
+    let mut subscription = before.clone();
     if let Some(instance) = &request.instance_id {
         subscription.instance_id = Some(instance.as_str().into());
     }
@@ -143,5 +135,5 @@ pub(super) fn updated(
     subscription.client_id.clone_from(&context.client_id);
     subscription.client_host.clone_from(&context.client_host);
     subscription.classic = None;
-    if subscription == **before { before.clone() } else { Arc::new(subscription) }
+    subscription
 }

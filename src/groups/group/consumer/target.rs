@@ -6,12 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use tracing::info;
-
 use super::assign::Assignor;
-use super::group::ConsumerGroup;
 use super::heartbeat::Inputs;
 use super::member::{Member, Subscription};
+use super::protocol::ConsumerGroup;
 use crate::group::modern::assign::{Spec, SpecMember, Target, java_order};
 use crate::group::modern::java::java_set_of_names;
 use crate::group::settings::ConsumerSettings;
@@ -19,15 +17,34 @@ use crate::group::step::Step;
 use crate::metadata::Image;
 use crate::types::{Millis, TopicId};
 
+/// How long a small group waits for more members to leave before the next assignment, in milliseconds.
+const LULL_MS: Millis = 60;
+
 impl ConsumerGroup {
+    /// A member has left, and others may follow, if there are any.
+    pub(super) fn expect_more_to_leave(&mut self, now: Millis) {
+        let first = self.volatile.leaving.map_or(now, |(first, _)| first);
+        self.volatile.leaving = (!self.members.is_empty()).then_some((first, now));
+    }
+
+    /// Whether more members may be about to leave. Applications stop their consumers one after the other, and an
+    /// assignment between two of them would give partitions to members that are about to leave. Large groups do not
+    /// wait, and neither does a group whose clock was set back.
+    fn is_emptying(&self, now: Millis) -> bool {
+        let half = Millis::try_from(self.members.len() / 2).unwrap_or(LULL_MS);
+        let lull_ms = LULL_MS - half.min(LULL_MS);
+        self.volatile.leaving.is_some_and(|(first, last)| {
+            (last..last + lull_ms).contains(&now) && (first..first + 5 * lull_ms).contains(&now)
+        })
+    }
+
     /// Whether a new target assignment is due, and the last one is not too recent. Until then the group stays between
     /// two epochs, and a later heartbeat computes the assignment.
     pub(super) fn can_assign(&self, settings: ConsumerSettings, now: Millis) -> bool {
-        let members = self.members.len();
-        let interval_ms = settings.assignment_interval_for(members);
+        let interval_ms = settings.common.assignment_ms(self.members.len());
         self.epochs.is_assignment_due()
             && !self.epochs.is_assignment_recent(interval_ms, now)
-            && (settings.is_assignment_interval_own || !self.volatile.is_emptying(members, now))
+            && (settings.common.assignment_interval_ms.is_own || !self.is_emptying(now))
     }
 
     /// Computes the target assignment for the current epoch, unless the last one is too recent.
@@ -40,17 +57,8 @@ impl ConsumerGroup {
         let spec = self.spec(inputs.image, &empty);
         let ids: Vec<Arc<str>> = spec.members.iter().map(|member| member.id.into()).collect();
         let targets = assignor.assign(&spec);
-        for (member_id, target) in ids.iter().zip(targets) {
-            if self.target(member_id) != Some(&target) {
-                self.write_target(member_id, target, &mut step.out.records);
-            }
-        }
-        self.write_target_epoch(self.epochs.group, step.now, &mut step.out.records);
-        self.volatile.assigned();
-        info!(
-            group = %self.id, epoch = self.epochs.group, members = ids.len(), assignor = assignor.name(),
-            "a new target assignment"
-        );
+        self.store_targets(ids.into_iter().zip(targets), assignor.name(), step);
+        self.volatile.leaving = None;
     }
 
     /// The name of the assignor that most members prefer.
@@ -65,9 +73,7 @@ impl ConsumerGroup {
 
     fn voted_assignor(&self) -> Option<Assignor> {
         let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
-        for name in
-            self.members.values().filter_map(|member| member.subscription.assignor.as_deref())
-        {
+        for name in self.members.values().filter_map(|member| member.profile.assignor.as_deref()) {
             *votes.entry(name).or_default() += 1;
         }
         // `max_by_key` returns the last of equal elements. In reverse order that is the first by name.
@@ -80,7 +86,7 @@ impl ConsumerGroup {
         &'a self,
         subscription: &'a Subscription,
     ) -> impl Iterator<Item = &'a String> {
-        let resolved = self.resolved.get(&subscription.regex).into_iter();
+        let resolved = self.own.resolved.get(&subscription.regex).into_iter();
         subscription.topics.iter().chain(resolved.flat_map(|resolved| &resolved.topics))
     }
 
@@ -97,14 +103,14 @@ impl ConsumerGroup {
         }
         let member = |member: &'a Member| {
             let mut seen = BTreeSet::new();
-            let topics: Vec<TopicId> = java_set_of_names(self.topics_of(&member.subscription))
+            let topics: Vec<TopicId> = java_set_of_names(self.topics_of(&member.profile))
                 .into_iter()
                 .filter_map(|name| known.get(name).copied().flatten())
                 .filter(|topic| seen.insert(*topic))
                 .collect();
             SpecMember {
                 id: &member.id,
-                instance_id: member.subscription.instance_id.as_deref(),
+                instance_id: member.profile.instance_id.as_deref(),
                 topics,
                 current: self.target(&member.id).unwrap_or(empty),
             }

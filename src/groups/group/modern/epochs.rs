@@ -32,12 +32,6 @@ impl Epochs {
         debug_assert!(epoch >= self.group, "epoch {epoch} after {}", self.group);
         (self.group, self.metadata_hash) = (epoch, metadata_hash);
     }
-
-    /// Sets the epoch of the target assignment.
-    pub(crate) fn assign(&mut self, epoch: i32, now: Millis) {
-        debug_assert!(epoch <= self.group, "an assignment of epoch {epoch} in {}", self.group);
-        (self.assignment, self.assigned_at) = (epoch, now);
-    }
 }
 
 #[cfg(test)]
@@ -51,7 +45,7 @@ mod tests {
         epochs.raise(2, 7);
         assert!(epochs.is_assignment_due());
         assert!(!epochs.is_assignment_recent(1_000, 5), "there was none before");
-        epochs.assign(2, 5_000);
+        (epochs.assignment, epochs.assigned_at) = (2, 5_000);
         assert!(!epochs.is_assignment_due());
         assert_eq!(
             [4_999, 5_000, 5_999, 6_000].map(|now| epochs.is_assignment_recent(1_000, now)),

@@ -3,29 +3,29 @@
 //! A member can commit before it learns its new epoch. The old epoch is then accepted for partitions that it had in
 //! that epoch and still has, because no other member can have read them in between (KIP-1251).
 
-use super::ModernGroup;
+use super::any::ModernGroup;
 use crate::error::ErrorCode;
 use crate::types::{PartitionId, TopicId};
 
 /// A client that commits offsets.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::group) struct Committer<'a> {
-    pub(in crate::group) member_id: &'a str,
-    pub(in crate::group) instance_id: Option<&'a str>,
-    pub(in crate::group) epoch: i32,
+pub(crate) struct Committer<'a> {
+    pub(crate) member_id: &'a str,
+    pub(crate) instance_id: Option<&'a str>,
+    pub(crate) epoch: i32,
     /// The version of OffsetCommit; none in a transaction.
-    pub(in crate::group) version: Option<i16>,
+    pub(crate) version: Option<i16>,
 }
 
 /// A partition, with the name and the id of its topic. The id is zero if it is not known.
-pub(in crate::group) type Read<'a> = (&'a str, TopicId, PartitionId);
+pub(crate) type Read<'a> = (&'a str, TopicId, PartitionId);
 
 /// A member that reads partitions.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::group) struct Reader {
-    pub(in crate::group) epoch: i32,
+pub(crate) struct Reader {
+    pub(crate) epoch: i32,
     /// Whether it uses the classic protocol.
-    pub(in crate::group) is_classic: bool,
+    pub(crate) is_classic: bool,
 }
 
 impl Reader {
@@ -36,7 +36,7 @@ impl Reader {
 
 /// Checks that a client may commit offsets for all of these partitions. If the member has lost one of them, the whole
 /// request is refused, because the member must learn that it is behind.
-pub(in crate::group) fn check_commit<'a>(
+pub(crate) fn check_commit<'a>(
     group: &dyn ModernGroup,
     by: Committer<'_>,
     mut partitions: impl Iterator<Item = Read<'a>>,
@@ -62,7 +62,7 @@ pub(in crate::group) fn check_commit<'a>(
 }
 
 /// Checks that a client may fetch offsets.
-pub(in crate::group) fn check_fetch(
+pub(crate) fn check_fetch(
     group: &dyn ModernGroup,
     member_id: Option<&str>,
     epoch: i32,

@@ -14,18 +14,13 @@ impl<P> Default for Owners<P> {
 }
 
 impl<P: Ord> Owners<P> {
-    /// Whether the part has an owner.
-    pub(crate) fn is_owned(&self, part: &P) -> bool {
-        self.0.contains_key(part)
-    }
-
     /// The owner of a part.
     pub(crate) fn owner(&self, part: &P) -> Option<&Arc<str>> {
         self.0.get(part)
     }
 
     /// Gives parts to an owner, unless another one has them.
-    pub(crate) fn take(&mut self, parts: impl Iterator<Item = P>, owner: &Arc<str>) {
+    pub(crate) fn claim(&mut self, parts: impl Iterator<Item = P>, owner: &Arc<str>) {
         for part in parts {
             self.0.entry(part).or_insert_with(|| owner.clone());
         }

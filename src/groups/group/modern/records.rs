@@ -1,16 +1,25 @@
-//! How groups write their records. Each protocol lists its own in its `records.rs`, under Kafka's names. Five are the
-//! same in all protocols:
-//!
-//! | function | key | value |
-//! |---|---|---|
-//! | `metadata` | group | the group's epoch, and the hash of its topics |
-//! | `member` | group, member | what the member says about itself |
-//! | `target_epoch` | group | the epoch and the time of the target assignment |
-//! | `target` | group, member | the member's target assignment |
-//! | `current` | group, member | the member's current assignment |
+//! The records that all protocols have, and how a protocol lists its own in its `records.rs`, under Kafka's names.
 
-/// Defines a function for each record of a protocol: `name(parts of the key besides the group): key => value`. It
-/// returns the record with that value, or the tombstone if there is none.
+use std::sync::Arc;
+
+use super::member::Current;
+use super::protocol::Protocol;
+use crate::types::Millis;
+
+/// A record that all protocols have, most with a member id. Without a value it is a tombstone.
+pub(crate) enum Change<P: Protocol> {
+    /// A member's description of itself. The tombstone removes the member.
+    Profile(Arc<str>, Option<Arc<P::Profile>>),
+    /// A member's target assignment.
+    Target(Arc<str>, Option<P::Target>),
+    /// A member's current assignment.
+    Current(Arc<str>, Option<Current<P>>),
+    /// The epoch and the time of the target assignment.
+    TargetEpoch(Option<(i32, Millis)>),
+}
+
+/// Defines a function for each record that is no [`Change`]: `name(parts of the key besides the group): key => value`.
+/// It returns the record with that value, or the tombstone if there is none.
 macro_rules! group_records {
     ($($(#[$doc:meta])* $name:ident($($part:ident)?): $key:ident => $value:ident;)*) => {$(
         $(#[$doc])*
@@ -29,61 +38,52 @@ macro_rules! group_records {
     )*};
 }
 
-/// Defines the methods of a group that write the records of all protocols. `$epoch` is Kafka's name of the value with
-/// the epoch of the target assignment. `records` must be the protocol's module of that name.
-macro_rules! common_writers {
-    ($group:ident, $epoch:ident, $target:ty) => {
-        impl $group {
-            pub(crate) fn write_target_epoch(
-                &mut self,
-                epoch: i32,
-                now: $crate::types::Millis,
-                out: &mut Vec<$crate::coordinator::machine::StoredRecord>,
-            ) {
-                let value = $epoch {
-                    assignment_epoch: epoch,
-                    assignment_timestamp: now,
-                    ..Default::default()
-                };
-                out.push(records::target_epoch(&self.id, Some(value)));
-                self.epochs.assign(epoch, now);
-            }
+/// Defines `encode` and `decode` for the changes of a protocol. Each line has Kafka's name of the record, its key, and
+/// the functions that write and read its value.
+macro_rules! change_records {
+    (
+        $protocol:ty;
+        $($change:ident: $record:ident($key:ident) by $write:ident, $read:ident;)*
+        => TargetEpoch: $epoch:ident($epoch_key:ident, $epoch_value:ident);
+    ) => {
+        /// The record of a change.
+        pub(super) fn encode(
+            group_id: &str,
+            change: &Change<$protocol>,
+        ) -> $crate::coordinator::machine::StoredRecord {
+            let group_id = group_id.into();
+            let (key, value): (GroupKey, Option<GroupValue>) = match change {
+                $(Change::$change(id, value) => (
+                    $key { group_id, member_id: id.as_ref().into(), ..Default::default() }.into(),
+                    value.as_ref().map(|value| $write(value).into()),
+                ),)*
+                Change::TargetEpoch(value) => (
+                    $epoch_key { group_id, ..Default::default() }.into(),
+                    value.map(|(assignment_epoch, assignment_timestamp)| {
+                        $epoch_value { assignment_epoch, assignment_timestamp, ..Default::default() }.into()
+                    }),
+                ),
+            };
+            $crate::group::records::stored(&key, value.as_ref())
+        }
 
-            pub(crate) fn write_target(
-                &mut self,
-                member_id: &std::sync::Arc<str>,
-                target: $target,
-                out: &mut Vec<$crate::coordinator::machine::StoredRecord>,
-            ) {
-                let value = records::write_target(&target);
-                out.push(records::target(&self.id, member_id, Some(value)));
-                self.targets.insert(member_id.clone(), target);
-            }
-
-            /// Writes the tombstones of one member.
-            fn write_member_tombstones(
-                &self,
-                member_id: &str,
-                out: &mut Vec<$crate::coordinator::machine::StoredRecord>,
-            ) {
-                out.push(records::current(&self.id, member_id, None));
-                out.push(records::target(&self.id, member_id, None));
-                out.push(records::member(&self.id, member_id, None));
-            }
-
-            /// Writes the tombstones of all members and of the target assignment, in reverse order of creation.
-            pub(super) fn write_common_tombstones(
-                &self,
-                out: &mut Vec<$crate::coordinator::machine::StoredRecord>,
-            ) {
-                let members = || self.members.keys();
-                out.extend(members().map(|id| records::current(&self.id, id, None)));
-                out.extend(self.targets.keys().map(|id| records::target(&self.id, id, None)));
-                out.push(records::target_epoch(&self.id, None));
-                out.extend(members().map(|id| records::member(&self.id, id, None)));
-            }
+        /// The change in a record; none if it is another kind of record.
+        pub(super) fn decode(key: GroupKey, value: Option<GroupValue>) -> Option<Change<$protocol>> {
+            Some(match (key, value) {
+                $(
+                    (GroupKey::$record(key), Some(GroupValue::$record(value))) => {
+                        Change::$change(key.member_id.into(), Some($read(value)))
+                    }
+                    (GroupKey::$record(key), None) => Change::$change(key.member_id.into(), None),
+                )*
+                (GroupKey::$epoch(_), Some(GroupValue::$epoch(value))) => {
+                    Change::TargetEpoch(Some((value.assignment_epoch, value.assignment_timestamp)))
+                }
+                (GroupKey::$epoch(_), None) => Change::TargetEpoch(None),
+                _ => return None,
+            })
         }
     };
 }
 
-pub(in crate::group) use {common_writers, group_records};
+pub(in crate::group) use {change_records, group_records};

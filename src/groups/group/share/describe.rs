@@ -3,11 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::assign;
-use super::group::ShareGroup;
-use super::member::Member;
-use crate::error::ErrorCode;
-use crate::group::machine::{Group, GroupMachine};
-use crate::group::modern::ModernGroup;
+use super::protocol::{Member, Share, ShareGroup};
+use crate::group::machine::GroupMachine;
 use crate::metadata::Image;
 use crate::types::{PartitionId, TopicId};
 use crate::wire::messages::share_group_describe::{
@@ -17,16 +14,14 @@ use crate::wire::messages::share_group_describe::{
 impl GroupMachine {
     /// Describes one group.
     pub(super) fn describe_share(&self, group_id: &str) -> DescribedGroup {
-        let message = match self.groups.get(group_id) {
-            Some(Group::Share(group)) => return described(group, &self.image),
-            Some(_) => format!("Group {group_id} is not a share group."),
-            None => format!("Group {group_id} not found."),
-        };
-        DescribedGroup {
-            group_id: group_id.into(),
-            error_code: ErrorCode::GroupIdNotFound.code(),
-            error_message: Some(message),
-            ..DescribedGroup::default()
+        match self.group::<Share>(group_id) {
+            Ok(group) => described(group, &self.image),
+            Err(error) => DescribedGroup {
+                group_id: group_id.into(),
+                error_code: error.code.code(),
+                error_message: Some(error.text().into()),
+                ..DescribedGroup::default()
+            },
         }
     }
 }
@@ -34,7 +29,7 @@ impl GroupMachine {
 fn described(group: &ShareGroup, image: &Image) -> DescribedGroup {
     DescribedGroup {
         group_id: group.id.as_ref().into(),
-        group_state: group.state_name().into(),
+        group_state: group.state().name().into(),
         group_epoch: group.epochs.group,
         assignment_epoch: group.epochs.assignment,
         assignor_name: assign::NAME.into(),
@@ -55,13 +50,13 @@ fn member_of(member: &Member, image: &Image) -> DescribedMember {
     };
     DescribedMember {
         member_id: member.id.as_ref().into(),
-        rack_id: member.subscription.rack_id.clone(),
-        member_epoch: member.epoch,
-        client_id: member.subscription.client_id.clone(),
-        client_host: member.subscription.client_host.clone(),
-        subscribed_topic_names: member.subscription.topics.iter().cloned().collect(),
+        rack_id: member.profile.rack_id.clone(),
+        member_epoch: member.current.epoch,
+        client_id: member.profile.client_id.clone(),
+        client_host: member.profile.client_host.clone(),
+        subscribed_topic_names: member.profile.topics.iter().cloned().collect(),
         assignment: Assignment {
-            topic_partitions: member.assigned.iter().filter_map(topic).collect(),
+            topic_partitions: member.current.assigned.iter().filter_map(topic).collect(),
             ..Assignment::default()
         },
         ..DescribedMember::default()

@@ -6,23 +6,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use tracing::{debug, info};
-
 use super::assign;
-use super::group::ShareGroup;
-use super::member::{Member, Subscription};
+use super::protocol::{Current, Member, Share, ShareGroup, Subscription};
 use super::request::{ShareHeartbeat, ShareReply};
 use super::settings::ShareSettings;
 use super::states::Partitions;
-use crate::error::{ApiError, ErrorCode};
-use crate::group::kind::GroupKind;
+use crate::error::ApiError;
 use crate::group::machine::{Group, GroupMachine};
 use crate::group::modern::assign::{SpecMember, Target, java_order};
-use crate::group::modern::checks::{check_room, fenced, invalid, is_blank, not_found};
+use crate::group::modern::checks::{Sender, invalid, not_found};
 use crate::group::modern::hash::hash_of;
 use crate::group::modern::java::java_set_of_names;
 use crate::group::modern::member::LEAVING;
-use crate::group::modern::settings::{RESTLESS_MS, soon_ms};
+use crate::group::modern::records::Change;
+use crate::group::modern::settings::RESTLESS_MS;
 use crate::group::step::Step;
 use crate::metadata::Image;
 use crate::types::{Millis, TopicId};
@@ -41,17 +38,14 @@ pub(super) struct Inputs<'a> {
 /// A response, and the state that must be begun at the share coordinator.
 type Answer = (ShareGroupHeartbeatResponse, Option<InitializeShareGroupStateRequest>);
 
+fn sender(request: &ShareGroupHeartbeatRequest) -> Sender<'_> {
+    let (group_id, member_id) = (&request.group_id, &request.member_id);
+    Sender { group_id, member_id, instance_id: None, epoch: request.member_epoch }
+}
+
 /// Checks the fields of the request, with Kafka's errors in Kafka's order.
 fn check(request: &ShareGroupHeartbeatRequest) -> Result<(), ApiError> {
-    if request.member_id.trim().is_empty() {
-        return Err(invalid("MemberId can't be empty."));
-    }
-    if request.group_id.trim().is_empty() {
-        return Err(invalid("GroupId can't be empty."));
-    }
-    if is_blank(&request.rack_id) {
-        return Err(invalid("RackId can't be empty."));
-    }
+    sender(request).check(true, request.rack_id.as_deref())?;
     if request.member_epoch == 0 {
         if request.subscribed_topic_names.as_ref().is_none_or(Vec::is_empty) {
             return Err(invalid("SubscribedTopicNames must be set in first request."));
@@ -101,11 +95,12 @@ impl GroupMachine {
             let id: Arc<str> = group_id.into();
             self.groups.insert(id.clone(), Group::Share(Box::new(ShareGroup::new(id))));
         }
-        let members = self.members_on_node(step.now);
+        let members_on_node = self.members_on_node(step.now);
         let image = self.image.clone();
-        let settings = step.settings.share.of_group(&image, group_id).for_node_members(members);
-        let group = self.share_group(group_id)?;
-        let answer = group.heartbeat(heartbeat, Inputs { image: &image, settings }, step);
+        let settings = step.settings.share.of_group(&image, group_id);
+        let idle_ms = settings.common.idle_ms(members_on_node);
+        let group = self.group_mut::<Share>(group_id)?;
+        let answer = group.heartbeat(heartbeat, Inputs { image: &image, settings }, idle_ms, step);
         // The group was created for this member, and has no records yet.
         if is_new && answer.is_err() {
             self.groups.remove(group_id);
@@ -118,90 +113,32 @@ impl GroupMachine {
         request: &ShareGroupHeartbeatRequest,
         step: &mut Step,
     ) -> Result<Answer, ApiError> {
-        let image = self.image.clone();
-        let group = self.share_group(&request.group_id)?;
-        let member_id = group.known(&request.member_id)?.id.clone();
-        info!(group = %group.id, member = %member_id, "a member leaves");
-        group.fence(&member_id, &image, step);
+        self.leave_by_heartbeat::<Share>(sender(request), step)?;
         let response = ShareGroupHeartbeatResponse {
-            member_id: Some(member_id.as_ref().into()),
+            member_id: Some(request.member_id.clone()),
             member_epoch: request.member_epoch,
             ..ShareGroupHeartbeatResponse::default()
         };
         Ok((response, None))
     }
-
-    /// The group, if it is a share group.
-    pub(super) fn share_group(&mut self, group_id: &str) -> Result<&mut ShareGroup, ApiError> {
-        match self.groups.get_mut(group_id) {
-            Some(Group::Share(group)) => Ok(group),
-            Some(_) => Err(not_found(format!("Group {group_id} is not a share group."))),
-            None => Err(not_found(format!("Group {group_id} not found."))),
-        }
-    }
-
-    /// The member's session has ended.
-    pub(in crate::group) fn share_timed_out(
-        &mut self,
-        group_id: &str,
-        member_id: &Arc<str>,
-        step: &mut Step,
-    ) {
-        let image = self.image.clone();
-        let Ok(group) = self.share_group(group_id) else { return };
-        if group.members.contains_key(member_id) {
-            info!(group = group_id, member = %member_id, "a member is fenced: its session has ended");
-            group.fence(member_id, &image, step);
-        }
-    }
 }
 
 impl ShareGroup {
-    fn known(&self, member_id: &str) -> Result<&Member, ApiError> {
-        self.members.get(member_id).ok_or_else(|| {
-            let text = format!("Member {member_id} is not a member of group {}.", self.id);
-            ApiError::new(ErrorCode::UnknownMemberId, text)
-        })
-    }
-
-    /// The sender as it was before this heartbeat. Errors: `UNKNOWN_MEMBER_ID`, `FENCED_MEMBER_EPOCH`.
-    fn sender(&self, request: &ShareGroupHeartbeatRequest) -> Result<Member, ApiError> {
-        let epoch = request.member_epoch;
-        if epoch == 0 && !self.members.contains_key(request.member_id.as_str()) {
-            debug!(group = %self.id, member = request.member_id, "a member joins");
-            return Ok(Member::new(request.member_id.as_str().into()));
-        }
-        let member = self.known(&request.member_id)?;
-        let known = member.epoch;
-        if epoch > known {
-            return Err(fenced(GroupKind::Share, "greater", epoch, &format!("({known})")));
-        }
-        // The response with the new epoch may have been lost.
-        if epoch != 0 && epoch < known && epoch != member.previous_epoch {
-            let known = format!(
-                "({known}), and it does not match the previous member epoch ({})",
-                member.previous_epoch
-            );
-            return Err(fenced(GroupKind::Share, "smaller", epoch, &known));
-        }
-        Ok(member.clone())
-    }
-
     fn heartbeat(
         &mut self,
         heartbeat: &ShareHeartbeat,
         inputs: Inputs<'_>,
+        idle_ms: i32,
         step: &mut Step,
     ) -> Result<Answer, ApiError> {
         let request = &heartbeat.request;
-        let size_max = inputs.settings.size_max;
-        check_room(GroupKind::Share, &self.members, &request.member_id, size_max)?;
-        let before = self.sender(request)?;
-        let subscription = updated(&before.subscription, heartbeat);
-        let has_changed = subscription.topics != before.subscription.topics;
-        if subscription != before.subscription || !self.members.contains_key(&before.id) {
-            self.write_member(&before.id, subscription, &mut step.out.records);
-        }
+        self.check_room(&request.member_id, None, inputs.settings.common.size_max)?;
+        // Members report no partitions.
+        self.check_sender(sender(request), |_| true)?;
+        let before = self.member_or_new(&request.member_id);
+        let subscription = updated(&before.profile, heartbeat);
+        let has_changed = subscription.topics != before.profile.topics;
+        self.store_profile(&before.id, subscription, step);
         let is_settled = !self.epochs.is_assignment_due();
         let stateless = self.stateless(inputs, step.now);
         let must_bump = has_changed
@@ -211,29 +148,20 @@ impl ShareGroup {
         self.assign_if_due(inputs, step);
         self.reconcile(&before.id, has_bumped, inputs.image, step);
         let initialize = self.initialize(stateless, step);
-        step.watch(&self.id, &before.id, Millis::from(inputs.settings.session_timeout_ms));
-        let member = self.known(&before.id)?;
+        step.watch(&self.id, &before.id, inputs.settings.common.session_ms());
+        let member = self.member(&before.id)?;
+        let is_restless = self.volatile.calls.are_open(step.now)
+            || step.now.saturating_sub(self.changed_at) < RESTLESS_MS;
         let is_full = request.member_epoch == 0 || request.subscribed_topic_names.is_some();
         let response = ShareGroupHeartbeatResponse {
             member_id: Some(member.id.as_ref().into()),
-            member_epoch: member.epoch,
-            heartbeat_interval_ms: self.interval_ms(member, inputs.settings, step.now),
-            assignment: (is_full || member.assigned != before.assigned).then(|| answer(member)),
+            member_epoch: member.current.epoch,
+            heartbeat_interval_ms: self.interval_ms(member, idle_ms, is_restless),
+            assignment: (is_full || member.current.assigned != before.current.assigned)
+                .then(|| answer(member)),
             ..ShareGroupHeartbeatResponse::default()
         };
         Ok((response, initialize))
-    }
-
-    /// Members with a pending change, and all members just after a change, get a short interval. Others get the
-    /// configured one.
-    fn interval_ms(&self, member: &Member, settings: ShareSettings, now: Millis) -> i32 {
-        let is_waiting = self.volatile.calls.are_open(now);
-        let is_settled = !self.epochs.is_assignment_due() && member.epoch == self.epochs.assignment;
-        let is_quiet = now.saturating_sub(self.volatile.changed_at) >= RESTLESS_MS;
-        if is_settled && is_quiet && !is_waiting {
-            return settings.heartbeat_interval_ms;
-        }
-        soon_ms(self.members.len()).min(settings.heartbeat_interval_ms)
     }
 
     /// The partitions that can be assigned: they exist, members subscribe to them, and they have state that does not
@@ -242,13 +170,13 @@ impl ShareGroup {
         let calls = &self.volatile.calls;
         let topic = |name: &String| {
             let topic = image.topics.by_name(name)?;
-            let state = self.states.initialized.get(&topic.id)?;
+            let state = self.own.states.initialized.get(&topic.id)?;
             let is_free = |id: &i32| {
                 topic.partitions.get(*id).is_some() && !calls.may_begin((topic.id, *id), now)
             };
             Some((topic.id, state.partitions.iter().copied().filter(is_free).collect()))
         };
-        self.topics.keys().filter_map(topic).collect()
+        self.own.topics.keys().filter_map(topic).collect()
     }
 
     /// Whether partitions can be assigned that the target assignment does not have.
@@ -265,24 +193,24 @@ impl ShareGroup {
     }
 
     /// Raises the group's epoch if `must` is set, or if its topics have changed. Returns whether it did.
-    fn bump_if(&mut self, must: bool, image: &Image, step: &mut Step) -> bool {
-        if !must && self.volatile.is_fresh {
+    pub(super) fn bump_if(&mut self, must: bool, image: &Image, step: &mut Step) -> bool {
+        if !must && self.is_fresh {
             return false;
         }
-        self.volatile.is_fresh = true;
-        let hash = hash_of(self.topics.keys().map(String::as_str), image);
+        self.is_fresh = true;
+        let hash = hash_of(self.own.topics.keys().map(String::as_str), image);
         if !must && hash == self.epochs.metadata_hash {
             return false;
         }
         self.write_epoch(self.epochs.group.saturating_add(1), hash, &mut step.out.records);
-        self.volatile.changed_at = step.now;
+        self.changed_at = step.now;
         step.metrics.share_rebalances.add(1);
         true
     }
 
     /// Computes the target assignment for the current epoch, unless the last one is too recent.
     fn assign_if_due(&mut self, inputs: Inputs<'_>, step: &mut Step) {
-        let interval_ms = inputs.settings.assignment_interval_for(self.members.len());
+        let interval_ms = inputs.settings.common.assignment_ms(self.members.len());
         if !self.epochs.is_assignment_due()
             || self.epochs.is_assignment_recent(interval_ms, step.now)
         {
@@ -292,49 +220,32 @@ impl ShareGroup {
         let member = |member| spec_member(member, &self.targets, &empty, inputs.image);
         let mut members: Vec<SpecMember<'_>> = self.members.values().map(member).collect();
         java_order(&mut members);
-        let is_homogeneous = self.topics.values().all(|count| *count == members.len());
+        let is_homogeneous = self.own.topics.values().all(|count| *count == members.len());
         let assignable = self.assignable(inputs.image, step.now);
         let targets = assign::assign(&members, is_homogeneous, &assignable);
         let ids: Vec<Arc<str>> = members.iter().map(|member| member.id.into()).collect();
-        for (member_id, target) in ids.iter().zip(targets) {
-            if self.targets.get(member_id) != Some(&target) {
-                self.write_target(member_id, target, &mut step.out.records);
-            }
-        }
-        self.write_target_epoch(self.epochs.group, step.now, &mut step.out.records);
-        info!(group = %self.id, epoch = self.epochs.group, members = ids.len(), "a new target assignment");
+        self.store_targets(ids.into_iter().zip(targets), assign::NAME, step);
     }
 
     /// Gives a member its target assignment.
     fn reconcile(&mut self, member_id: &str, has_bumped: bool, image: &Image, step: &mut Step) {
         let epoch = self.epochs.assignment;
         let Some(member) = self.members.get(member_id) else { return };
-        if !has_bumped && member.epoch == epoch {
+        if !has_bumped && member.current.epoch == epoch {
             return;
         }
         let is_subscribed = |topic: &TopicId| {
             let name = image.topics.name(*topic);
-            name.is_some_and(|name| member.subscription.topics.contains(name.as_ref()))
+            name.is_some_and(|name| member.profile.topics.contains(name.as_ref()))
         };
         let mut assigned = self.targets.get(member_id).cloned().unwrap_or_default();
         assigned.retain(|topic, _| is_subscribed(topic));
-        let mut next = Member { assigned, ..member.clone() };
-        if member.epoch != epoch {
-            (next.epoch, next.previous_epoch) = (epoch, member.epoch);
+        let mut next = Current { assigned, ..member.current.clone() };
+        if next.epoch != epoch {
+            (next.epoch, next.previous_epoch) = (epoch, next.epoch);
         }
-        if next != *member {
-            self.write_current(next, &mut step.out.records);
-        }
-    }
-
-    /// Removes a member, so that the others get its partitions.
-    fn fence(&mut self, member_id: &Arc<str>, image: &Image, step: &mut Step) {
-        self.write_removal(member_id, &mut step.out.records);
-        step.cancel_all(&self.id, member_id);
-        self.bump_if(true, image, step);
-        if self.members.is_empty() {
-            // Nobody is left to whom anything could be assigned.
-            self.write_target_epoch(self.epochs.group, 0, &mut step.out.records);
+        if next != member.current {
+            self.write(Change::Current(member.id.clone(), Some(next)), &mut step.out.records);
         }
     }
 }
@@ -345,7 +256,7 @@ fn spec_member<'a>(
     empty: &'a Target,
     image: &Image,
 ) -> SpecMember<'a> {
-    let names = java_set_of_names(member.subscription.topics.iter()).into_iter();
+    let names = java_set_of_names(member.profile.topics.iter()).into_iter();
     SpecMember {
         id: &member.id,
         instance_id: None,
@@ -374,7 +285,7 @@ fn answer(member: &Member) -> Assignment {
         ..TopicPartitions::default()
     };
     Assignment {
-        topic_partitions: member.assigned.iter().map(topic).collect(),
+        topic_partitions: member.current.assigned.iter().map(topic).collect(),
         ..Assignment::default()
     }
 }

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::group::ShareGroup;
 use super::heartbeat::Inputs;
+use super::protocol::{Share, ShareGroup};
 use super::states::{Partitions, TopicState};
 use crate::group::machine::GroupMachine;
 use crate::group::step::Step;
@@ -45,10 +45,10 @@ impl ShareGroup {
             return BTreeMap::new();
         }
         let retry_ms = Millis::from(inputs.settings.initialize_retry_interval_ms);
-        let topics = self.topics.keys().filter_map(|name| image.topics.by_name(name));
+        let topics = self.own.topics.keys().filter_map(|name| image.topics.by_name(name));
         let missing = topics.filter_map(|topic| {
             let is_waiting = |id| calls.awaits((topic.id, id), retry_ms, now);
-            Some((topic.id, self.states.missing(topic, is_waiting)?))
+            Some((topic.id, self.own.states.missing(topic, is_waiting)?))
         });
         missing.collect()
     }
@@ -71,7 +71,7 @@ impl ShareGroup {
         let starts = stateless.iter().map(|(id, topic)| {
             // Records must not be lost that were written to a new partition of a known topic, or since the group has
             // asked first. So Kafka too begins with the first record in these cases.
-            let start = if self.states.has_begun(*id) { 0 } else { UNKNOWN_START };
+            let start = if self.own.states.has_begun(*id) { 0 } else { UNKNOWN_START };
             (*id, topic.partitions.iter().map(|partition| (*partition, start)).collect())
         });
         let starts = starts.collect();
@@ -86,7 +86,7 @@ impl ShareGroup {
         step: &mut Step,
     ) -> InitializeShareGroupStateRequest {
         self.volatile.calls.begin(&partitions_in(&topics), self.epochs.group, step.now);
-        self.states.ask_for(topics);
+        self.own.states.ask_for(topics);
         self.write_states(&mut step.out.records);
         initialize_request(&self.id, self.epochs.group, starts)
     }
@@ -96,15 +96,15 @@ impl GroupMachine {
     /// The share coordinator has begun the state of partitions, or has refused.
     pub(super) fn share_initialized(&mut self, group_id: &str, outcome: Outcome, step: &mut Step) {
         // The group may have been deleted since.
-        let Ok(group) = self.share_group(group_id) else { return };
+        let Ok(group) = self.group_mut::<Share>(group_id) else { return };
         let Outcome { epoch, begun, refused, fenced_by } = outcome;
         let group_epoch = group.epochs.group;
         let begun = group.volatile.calls.answered(begun, epoch, group_epoch);
         let refused = group.volatile.calls.answered(refused, epoch, group_epoch);
-        let before = group.states.clone();
-        group.states.begin(&begun);
-        group.states.give_up(&refused);
-        if group.states != before {
+        let before = group.own.states.clone();
+        group.own.states.begin(&begun);
+        group.own.states.give_up(&refused);
+        if group.own.states != before {
             group.write_states(&mut step.out.records);
         }
         if refused.is_empty() {

@@ -15,7 +15,7 @@
 //! # Reading order
 //!
 //! 1. [`request`]: all requests about share groups, and their replies.
-//! 2. `member`, `states` and `group`: the state. Each change is one method that updates memory and writes the record.
+//! 2. [`super::modern`], then `protocol` and `states`: the state.
 //! 3. `heartbeat`, with the assignor in `assign`. [`initialize`]: state at the share coordinator. `calls`: why a late
 //!    request for it does no harm.
 //! 4. `offsets`, `describe`, `records`, [`settings`].
@@ -33,16 +33,14 @@ pub(crate) mod assign;
 pub(crate) mod calls;
 // ShareGroupDescribe.
 mod describe;
-// The state of one group.
-pub(crate) mod group;
 // ShareGroupHeartbeat.
 mod heartbeat;
 // The state of partitions at the share coordinator.
 pub mod initialize;
-// One member.
-pub(crate) mod member;
 // Offsets, and the deletion of groups.
 mod offsets;
+// The state of one group.
+pub(crate) mod protocol;
 // Keys and values of share groups.
 mod records;
 // Requests, and their replies.

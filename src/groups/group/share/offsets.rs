@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::group::ShareGroup;
+use super::protocol::{Share, ShareGroup};
 use super::request::ShareReply;
 use super::states::{Partitions, TopicState};
 use crate::error::{ApiError, ErrorCode};
@@ -26,7 +26,7 @@ use crate::wire::messages::delete_share_group_state::{
 impl GroupMachine {
     /// A share group without members.
     fn empty_share_group(&mut self, group_id: &str) -> Result<&mut ShareGroup, ApiError> {
-        let group = self.share_group(group_id)?;
+        let group = self.group_mut::<Share>(group_id)?;
         if group.members.is_empty() { Ok(group) } else { Err(ErrorCode::NonEmptyGroup.into()) }
     }
 
@@ -50,7 +50,7 @@ impl GroupMachine {
     /// The partitions with state.
     pub(super) fn share_partitions(&self, group_id: &str) -> Partitions {
         let Some(Group::Share(group)) = self.groups.get(group_id) else { return Partitions::new() };
-        let topics = group.states.initialized.iter();
+        let topics = group.own.states.initialized.iter();
         topics.map(|(id, topic)| (*id, topic.partitions.clone())).collect()
     }
 
@@ -136,7 +136,8 @@ impl GroupMachine {
         let mut partitions = Partitions::new();
         for requested in &request.topics {
             let topic = image.topics.id(&requested.topic_name);
-            let found = topic.and_then(|topic| Some((topic, group.states.delete(topic, &image)?)));
+            let found =
+                topic.and_then(|topic| Some((topic, group.own.states.delete(topic, &image)?)));
             if let Some((topic, found)) = found {
                 partitions.insert(topic, found);
                 continue;
@@ -170,13 +171,13 @@ impl GroupMachine {
         (deleted, kept): (&[TopicId], &[TopicId]),
         step: &mut Step,
     ) {
-        let Ok(group) = self.share_group(group_id) else { return };
+        let Ok(group) = self.group_mut::<Share>(group_id) else { return };
         for topic in deleted.iter().chain(kept) {
             group.volatile.calls.deleted(*topic);
         }
-        let before = group.states.deleting.len();
-        group.states.deleting.retain(|topic, _| !deleted.contains(topic));
-        if group.states.deleting.len() != before {
+        let before = group.own.states.deleting.len();
+        group.own.states.deleting.retain(|topic, _| !deleted.contains(topic));
+        if group.own.states.deleting.len() != before {
             group.write_states(&mut step.out.records);
         }
     }
@@ -191,10 +192,10 @@ impl GroupMachine {
             }
             Err(error) => return ShareReply::Refused(error.code),
         };
-        let before = group.states.clone();
-        let partitions = group.states.delete_all(&image);
+        let before = group.own.states.clone();
+        let partitions = group.own.states.delete_all(&image);
         group.volatile.calls.delete(partitions.keys().copied(), step.now);
-        if group.states != before {
+        if group.own.states != before {
             group.write_states(&mut step.out.records);
         }
         ShareReply::PrepareDeletion(delete_request(group_id, partitions))

@@ -1,42 +1,47 @@
 //! Keys and values of share groups, in the format of Kafka 4.4.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use super::member::{Member, Subscription};
+use super::protocol::{Current, Share, Subscription};
 use super::states::{States, TopicState};
+use crate::group::kind::GroupKind;
 use crate::group::modern::assign::Target;
 use crate::group::modern::member::MemberState;
-use crate::group::modern::records::group_records;
+use crate::group::modern::records::{Change, change_records, group_records};
 use crate::types::TopicId;
 use crate::wire::stored::group::{
-    ShareGroupCurrentMemberAssignmentKey, ShareGroupCurrentMemberAssignmentValue,
-    ShareGroupMemberMetadataKey, ShareGroupMemberMetadataValue, ShareGroupMetadataKey,
-    ShareGroupMetadataValue, ShareGroupStatePartitionMetadataKey,
-    ShareGroupStatePartitionMetadataValue, ShareGroupTargetAssignmentMemberKey,
-    ShareGroupTargetAssignmentMemberValue, ShareGroupTargetAssignmentMetadataKey,
-    ShareGroupTargetAssignmentMetadataValue, ShareTopicInfo, ShareTopicPartitions, TopicPartition,
-    TopicPartitionsInfo,
+    GroupKey, GroupValue, ShareGroupCurrentMemberAssignmentKey,
+    ShareGroupCurrentMemberAssignmentValue, ShareGroupMemberMetadataKey,
+    ShareGroupMemberMetadataValue, ShareGroupMetadataKey, ShareGroupMetadataValue,
+    ShareGroupStatePartitionMetadataKey, ShareGroupStatePartitionMetadataValue,
+    ShareGroupTargetAssignmentMemberKey, ShareGroupTargetAssignmentMemberValue,
+    ShareGroupTargetAssignmentMetadataKey, ShareGroupTargetAssignmentMetadataValue, ShareTopicInfo,
+    ShareTopicPartitions, TopicPartition, TopicPartitionsInfo,
 };
+
+change_records! {
+    Share;
+    Profile: ShareGroupMemberMetadata(ShareGroupMemberMetadataKey)
+        by write_member, read_member;
+    Target: ShareGroupTargetAssignmentMember(ShareGroupTargetAssignmentMemberKey)
+        by write_target, read_target;
+    Current: ShareGroupCurrentMemberAssignment(ShareGroupCurrentMemberAssignmentKey)
+        by write_current, read_current;
+    => TargetEpoch: ShareGroupTargetAssignmentMetadata(
+        ShareGroupTargetAssignmentMetadataKey, ShareGroupTargetAssignmentMetadataValue
+    );
+}
 
 group_records! {
     /// The group's epoch, and the hash of its topics.
     metadata(): ShareGroupMetadataKey => ShareGroupMetadataValue;
-    /// A member's subscription.
-    member(member_id): ShareGroupMemberMetadataKey => ShareGroupMemberMetadataValue;
-    /// The epoch and the time of the target assignment.
-    target_epoch():
-        ShareGroupTargetAssignmentMetadataKey => ShareGroupTargetAssignmentMetadataValue;
-    /// A member's target assignment.
-    target(member_id): ShareGroupTargetAssignmentMemberKey => ShareGroupTargetAssignmentMemberValue;
-    /// A member's current assignment.
-    current(member_id):
-        ShareGroupCurrentMemberAssignmentKey => ShareGroupCurrentMemberAssignmentValue;
     /// The partitions with state at the share coordinator.
     states(): ShareGroupStatePartitionMetadataKey => ShareGroupStatePartitionMetadataValue;
 }
 
 /// Writes a member's subscription.
-pub(super) fn write_member(subscription: &Subscription) -> ShareGroupMemberMetadataValue {
+fn write_member(subscription: &Subscription) -> ShareGroupMemberMetadataValue {
     ShareGroupMemberMetadataValue {
         rack_id: subscription.rack_id.clone(),
         client_id: subscription.client_id.clone(),
@@ -47,17 +52,17 @@ pub(super) fn write_member(subscription: &Subscription) -> ShareGroupMemberMetad
 }
 
 /// Reads a member's subscription.
-pub(super) fn read_member(value: ShareGroupMemberMetadataValue) -> Subscription {
-    Subscription {
+fn read_member(value: ShareGroupMemberMetadataValue) -> Arc<Subscription> {
+    Arc::new(Subscription {
         rack_id: value.rack_id,
         client_id: value.client_id,
         client_host: value.client_host,
         topics: value.subscribed_topic_names.into_iter().collect(),
-    }
+    })
 }
 
 /// Writes a member's target assignment.
-pub(super) fn write_target(target: &Target) -> ShareGroupTargetAssignmentMemberValue {
+fn write_target(target: &Target) -> ShareGroupTargetAssignmentMemberValue {
     let topics = target.iter().map(|(topic_id, partitions)| TopicPartition {
         topic_id: *topic_id,
         partitions: partitions.iter().copied().collect(),
@@ -70,32 +75,33 @@ pub(super) fn write_target(target: &Target) -> ShareGroupTargetAssignmentMemberV
 }
 
 /// Reads a member's target assignment.
-pub(super) fn read_target(value: ShareGroupTargetAssignmentMemberValue) -> Target {
+fn read_target(value: ShareGroupTargetAssignmentMemberValue) -> Target {
     let topics = value.topic_partitions.into_iter();
     topics.map(|topic| (topic.topic_id, topic.partitions.into_iter().collect())).collect()
 }
 
 /// Writes a member's current assignment.
-pub(super) fn write_current(member: &Member) -> ShareGroupCurrentMemberAssignmentValue {
-    let topics = member.assigned.iter().map(|(topic_id, partitions)| ShareTopicPartitions {
+fn write_current(current: &Current) -> ShareGroupCurrentMemberAssignmentValue {
+    let topics = current.assigned.iter().map(|(topic_id, partitions)| ShareTopicPartitions {
         topic_id: *topic_id,
         partitions: partitions.iter().copied().collect(),
         ..Default::default()
     });
     ShareGroupCurrentMemberAssignmentValue {
-        member_epoch: member.epoch,
-        previous_member_epoch: member.previous_epoch,
-        state: MemberState::Stable.code(),
+        member_epoch: current.epoch,
+        previous_member_epoch: current.previous_epoch,
+        state: MemberState::Stable.code(GroupKind::Share),
         assigned_partitions: topics.collect(),
         ..Default::default()
     }
 }
 
-/// Reads a member's current assignment: its epoch, the one before, and its partitions.
-pub(super) fn read_current(value: ShareGroupCurrentMemberAssignmentValue) -> (i32, i32, Target) {
+/// Reads a member's current assignment.
+fn read_current(value: ShareGroupCurrentMemberAssignmentValue) -> Current {
     let topics = value.assigned_partitions.into_iter();
     let assigned = topics.map(|topic| (topic.topic_id, topic.partitions.into_iter().collect()));
-    (value.member_epoch, value.previous_member_epoch, assigned.collect())
+    let (epoch, previous_epoch) = (value.member_epoch, value.previous_member_epoch);
+    Current { epoch, previous_epoch, assigned: assigned.collect(), ..Current::default() }
 }
 
 /// Writes the partitions with state at the share coordinator.

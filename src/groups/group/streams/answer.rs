@@ -3,13 +3,14 @@
 
 use std::collections::BTreeSet;
 
-use super::checks::{owned, unknown_member};
+use super::checks::owned;
 use super::configure::{Problem, Status};
-use super::group::{State, StreamsGroup};
 use super::heartbeat::{Inputs, StreamsAnswer, StreamsHeartbeat};
 use super::member::Member;
+use super::protocol::StreamsGroup;
 use super::tasks::{TaskId, grouped};
 use crate::error::ApiError;
+use crate::group::modern::group::State;
 use crate::group::modern::settings::is_restless;
 use crate::metadata::Image;
 use crate::types::Millis;
@@ -18,8 +19,8 @@ use crate::wire::messages::streams_group_heartbeat::{
     TopicPartition,
 };
 
-/// Things that the response depends on besides the group.
-pub(super) struct Told<'a> {
+/// The results of a heartbeat that the response depends on and the group does not keep.
+pub(super) struct Outcome<'a> {
     /// The member before this heartbeat.
     pub(super) before: &'a Member,
     /// Whether the member has just replaced an earlier one.
@@ -32,26 +33,26 @@ pub(super) struct Told<'a> {
 pub(super) fn answer(
     group: &mut StreamsGroup,
     heartbeat: &StreamsHeartbeat,
-    told: &Told<'_>,
+    outcome: &Outcome<'_>,
     inputs: Inputs<'_>,
     now: Millis,
 ) -> Result<StreamsAnswer, ApiError> {
     let request = &heartbeat.request;
-    let id = request.member_id.as_str();
-    let member = group.members.get(id).ok_or_else(|| unknown_member(&group.id, id))?;
-    let has_moved = member.current.held != told.before.current.held;
-    let has_new_endpoint = member.profile.endpoint != told.before.profile.endpoint;
-    if has_new_endpoint || (has_moved || told.is_replaced) && member.profile.endpoint.is_some() {
+    let member = group.member(&request.member_id)?;
+    let has_moved = member.current.assigned != outcome.before.current.assigned;
+    let has_new_endpoint = member.profile.endpoint != outcome.before.profile.endpoint;
+    if has_new_endpoint || (has_moved || outcome.is_replaced) && member.profile.endpoint.is_some() {
         group.volatile.endpoint_epoch = group.volatile.endpoint_epoch.wrapping_add(1);
     }
+    let member = group.member(&request.member_id)?;
     let endpoint_epoch = group.volatile.endpoint_epoch;
     let mut response = StreamsGroupHeartbeatResponse {
         member_id: member.id.as_ref().into(),
         member_epoch: member.current.epoch,
         heartbeat_interval_ms: interval_ms(group, member, inputs, now),
-        task_offset_interval_ms: inputs.settings.task_offset_interval_ms,
-        acceptable_recovery_lag: inputs.settings.acceptable_recovery_lag,
-        status: Some(statuses(group, member, told, heartbeat.context.version, inputs)),
+        task_offset_interval_ms: inputs.settings.task_offset_interval_ms.value,
+        acceptable_recovery_lag: inputs.settings.acceptable_recovery_lag.value,
+        status: Some(statuses(group, member, outcome, heartbeat.context.version, inputs)),
         endpoint_information_epoch: endpoint_epoch,
         partitions_by_user_endpoint: (endpoint_epoch != request.endpoint_information_epoch)
             .then(|| endpoints(group, inputs.image)),
@@ -59,12 +60,12 @@ pub(super) fn answer(
     };
     // A member that joins gets its whole assignment. Others get it after a change. After a lost response a member
     // reports its tasks, and they are not those of its epoch: it gets its assignment again.
-    let held = &member.current.held;
-    let is_behind = owned(request).is_some_and(|reported| !held.is(&reported));
+    let assigned = &member.current.assigned;
+    let is_behind = owned(request).is_some_and(|reported| !assigned.is(&reported));
     if request.member_epoch == 0 || has_moved || is_behind {
-        response.active_tasks = Some(task_ids(held.active.keys()));
-        response.standby_tasks = Some(task_ids(&held.standby));
-        response.warmup_tasks = Some(task_ids(&held.warmup));
+        response.active_tasks = Some(task_ids(assigned.active.keys()));
+        response.standby_tasks = Some(task_ids(&assigned.standby));
+        response.warmup_tasks = Some(task_ids(&assigned.warmup));
     }
     let missing = group.configured().map(|configured| configured.missing.clone());
     Ok(StreamsAnswer { response, missing: missing.unwrap_or_default() })
@@ -80,14 +81,13 @@ fn task_ids<'a>(tasks: impl IntoIterator<Item = &'a TaskId>) -> Vec<TaskIds> {
 /// one. So do members of an application whose source topics are missing: they give up after two intervals.
 fn interval_ms(group: &StreamsGroup, member: &Member, inputs: Inputs<'_>, now: Millis) -> i32 {
     const SOON_MS: (i32, i32) = (100, 500);
-    let configured_ms = inputs.settings.heartbeat_interval_ms;
+    let configured_ms = inputs.settings.common.heartbeat_interval_ms.value;
     let problem = group.configured().and_then(|configured| configured.problem.as_ref());
     let is_hopeless = problem.is_some_and(|one| one.status != Status::MissingInternalTopics);
     let is_settled = !group.volatile.is_delayed
         && group.state() != State::NotReady
-        && !group.epochs.is_assignment_due()
-        && member.current.is_reconciled_to(group.epochs.assignment)
-        && !is_restless(group.volatile.changed_at, now);
+        && group.is_settled(member)
+        && !is_restless(group.changed_at, now);
     if is_hopeless || is_settled {
         return configured_ms;
     }
@@ -98,36 +98,36 @@ fn interval_ms(group: &StreamsGroup, member: &Member, inputs: Inputs<'_>, now: M
 fn statuses(
     group: &StreamsGroup,
     member: &Member,
-    told: &Told<'_>,
+    outcome: &Outcome<'_>,
     version: i16,
     inputs: Inputs<'_>,
 ) -> Vec<SentStatus> {
     let mut all = Vec::new();
-    let mut tell = |status: Status, status_detail: String| {
+    let mut add = |status: Status, status_detail: String| {
         let status_code = status.code();
         all.push(SentStatus { status_code, status_detail, ..SentStatus::default() });
     };
     let epoch = member.profile.topology_epoch;
-    if let Some(topology) = group.topology.as_ref().filter(|topology| epoch < topology.epoch) {
+    if let Some(topology) = group.own.topology.as_ref().filter(|topology| epoch < topology.epoch) {
         let text = format!(
             "The member's topology epoch {epoch} is behind the group's topology epoch {}.",
             topology.epoch
         );
-        tell(Status::StaleTopology, text);
+        add(Status::StaleTopology, text);
     }
-    if let Some(why) = told.delay {
-        tell(Status::AssignmentDelayed, why.into());
+    if let Some(why) = outcome.delay {
+        add(Status::AssignmentDelayed, why.into());
     }
     let problem = group.configured().and_then(|configured| configured.problem.clone());
     if let Some(Problem { status, text }) = problem {
-        tell(status, text);
+        add(status, text);
     }
     if let Some(requester) = &group.volatile.shutdown {
         let text = format!(
             "Streams group member {requester} encountered a fatal error and requested a shutdown for the entire \
              application."
         );
-        tell(Status::ShutdownApplication, text);
+        add(Status::ShutdownApplication, text);
     }
     let tags = inputs.settings.rack_aware_tags.iter().filter(|_| version >= 1);
     let missing: Vec<&str> = tags
@@ -140,7 +140,7 @@ fn statuses(
              'client.tag.<tagKey>' in your Streams config.",
             missing.join(", ")
         );
-        tell(Status::MissingClientTags, text);
+        add(Status::MissingClientTags, text);
     }
     all
 }
@@ -150,11 +150,11 @@ fn endpoints(group: &StreamsGroup, image: &Image) -> Vec<EndpointToPartitions> {
     let members = group.members.values();
     let of_member = |member: &Member| {
         let (host, port) = member.profile.endpoint.clone()?;
-        let held = &member.current.held;
-        let copies: BTreeSet<&TaskId> = held.standby.union(&held.warmup).collect();
+        let assigned = &member.current.assigned;
+        let copies: BTreeSet<&TaskId> = assigned.standby.union(&assigned.warmup).collect();
         Some(EndpointToPartitions {
             user_endpoint: Endpoint { host, port, ..Endpoint::default() },
-            active_partitions: partitions(group, image, held.active.keys()),
+            active_partitions: partitions(group, image, assigned.active.keys()),
             standby_partitions: partitions(group, image, copies),
             ..EndpointToPartitions::default()
         })

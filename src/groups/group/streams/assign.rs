@@ -9,7 +9,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use super::configure::Configured;
-use super::tasks::{Held, TaskId, Tasks};
+use super::tasks::{AssignedTasks, TaskId, Tasks};
+
+/// Its name in descriptions of groups.
+pub(super) const NAME: &str = "sticky";
 
 /// The input of the assignor.
 pub(crate) struct Spec<'a> {
@@ -26,7 +29,7 @@ pub(crate) struct SpecMember<'a> {
     /// Its process. One process may run several members.
     pub(crate) process_id: &'a str,
     /// Its current tasks.
-    pub(crate) current: &'a Held,
+    pub(crate) current: &'a AssignedTasks,
     /// How far it has restored the state of tasks, as it reports.
     pub(crate) offsets: &'a BTreeMap<TaskId, i64>,
 }

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use super::assign;
 use super::configure::ConfiguredTopology;
-use super::group::StreamsGroup;
 use super::member::Member;
+use super::protocol::{Streams, StreamsGroup};
 use super::tasks::{TaskId, grouped};
 use super::topology::Topology;
-use crate::error::ErrorCode;
-use crate::group::machine::{Group, GroupMachine};
+use crate::group::machine::GroupMachine;
 use crate::wire::messages::streams_group_describe::{
     Assignment, DescribedGroup, Endpoint, KeyValue, Member as DescribedMember, Subtopology,
     TaskIds, TaskOffset, TopicInfo, Topology as DescribedTopology,
@@ -18,23 +18,21 @@ use crate::wire::stored::group::TopicInfo as StoredTopic;
 impl GroupMachine {
     /// Describes one group.
     pub(in crate::group) fn describe_streams(&self, group_id: &str) -> DescribedGroup {
-        let message = match self.groups.get(group_id) {
-            Some(Group::Streams(group)) => return described(group),
-            Some(_) => format!("Group {group_id} is not a streams group."),
-            None => format!("Group {group_id} not found."),
-        };
-        DescribedGroup {
-            group_id: group_id.into(),
-            error_code: ErrorCode::GroupIdNotFound.code(),
-            error_message: Some(message),
-            ..DescribedGroup::default()
+        match self.group::<Streams>(group_id) {
+            Ok(group) => described(group),
+            Err(error) => DescribedGroup {
+                group_id: group_id.into(),
+                error_code: error.code.code(),
+                error_message: Some(error.text().into()),
+                ..DescribedGroup::default()
+            },
         }
     }
 }
 
 fn described(group: &StreamsGroup) -> DescribedGroup {
     let configured = group.configured().filter(|configured| configured.problem.is_none());
-    let topology = group.topology.as_ref();
+    let topology = group.own.topology.as_ref();
     DescribedGroup {
         group_id: group.id.as_ref().into(),
         group_state: group.state().name().into(),
@@ -42,7 +40,7 @@ fn described(group: &StreamsGroup) -> DescribedGroup {
         assignment_epoch: group.epochs.assignment,
         topology: topology.map(|topology| topology_of(topology, configured.map(AsRef::as_ref))),
         members: group.members.values().map(|member| member_of(group, member)).collect(),
-        assignor_name: Some("sticky".into()),
+        assignor_name: Some(assign::NAME.into()),
         ..DescribedGroup::default()
     }
 }
@@ -95,7 +93,7 @@ fn topology_of(topology: &Topology, configured: Option<&ConfiguredTopology>) -> 
 
 fn member_of(group: &StreamsGroup, member: &Member) -> DescribedMember {
     let profile = &member.profile;
-    let held = &member.current.held;
+    let assigned = &member.current.assigned;
     let target = group.target(&member.id).cloned().unwrap_or_default();
     let reported = group.volatile.offsets.get(&member.id).cloned().unwrap_or_default();
     let tag = |(key, value): (&String, &String)| KeyValue {
@@ -121,9 +119,9 @@ fn member_of(group: &StreamsGroup, member: &Member) -> DescribedMember {
         task_offsets: offsets(&reported.offsets),
         task_end_offsets: offsets(&reported.end_offsets),
         assignment: Assignment {
-            active_tasks: task_ids(held.active.keys()),
-            standby_tasks: task_ids(&held.standby),
-            warmup_tasks: task_ids(&held.warmup),
+            active_tasks: task_ids(assigned.active.keys()),
+            standby_tasks: task_ids(&assigned.standby),
+            warmup_tasks: task_ids(&assigned.warmup),
             ..Assignment::default()
         },
         target_assignment: Assignment {

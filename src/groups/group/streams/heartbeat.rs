@@ -5,24 +5,23 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use tracing::{debug, info};
+use tracing::info;
 
-use super::admission::Sender;
-use super::answer::{self, Told};
-use super::checks::{check, owned, unknown_instance, unknown_member};
+use super::answer::{self, Outcome};
+use super::checks::{check, owned, sender};
 use super::configure::ConfiguredTopology;
-use super::group::{Basis, StreamsGroup};
-use super::member::{Current, Member, MemberState, Profile};
+use super::member::{Current, Member, Profile};
+use super::protocol::{Basis, Streams, StreamsGroup};
 use super::reconcile::Reconciler;
-use super::settings::GroupSettings;
+use super::settings::StreamsSettings;
 use super::tasks::{TaskId, Tasks};
-use crate::coordinator::machine::Ticket;
 use crate::error::ApiError;
+use crate::group::kind::GroupKind;
 use crate::group::machine::{Group, GroupMachine, Timer};
-use crate::group::modern::checks::check_fenced;
+use crate::group::modern::any::other_kind;
 use crate::group::modern::checks::not_found;
 use crate::group::modern::member::LEFT_FOR_A_WHILE;
-use crate::group::request::{GroupReply, RequestContext};
+use crate::group::request::RequestContext;
 use crate::group::step::Step;
 use crate::metadata::Image;
 use crate::types::Millis;
@@ -99,17 +98,16 @@ impl StreamsAnswer {
 #[derive(Clone, Copy)]
 pub(super) struct Inputs<'a> {
     pub(super) image: &'a Image,
-    pub(super) settings: &'a GroupSettings,
+    pub(super) settings: &'a StreamsSettings,
 }
 
 impl GroupMachine {
     /// Answers a heartbeat.
     pub(in crate::group) fn streams_heartbeat(
         &mut self,
-        ticket: Ticket,
         heartbeat: &StreamsHeartbeat,
         step: &mut Step,
-    ) {
+    ) -> StreamsAnswer {
         let request = &heartbeat.request;
         let image = self.image.clone();
         let settings = step.settings.streams.of_group(&image, &request.group_id);
@@ -119,8 +117,7 @@ impl GroupMachine {
             Ok(()) if request.member_epoch < 0 => self.streams_leave(request, step),
             Ok(()) => self.streams_stay(heartbeat, inputs, step),
         };
-        let answer = answer.unwrap_or_else(|error| StreamsAnswer::refused(&error));
-        step.reply(ticket, GroupReply::StreamsHeartbeat(Box::new(answer)));
+        answer.unwrap_or_else(|error| StreamsAnswer::refused(&error))
     }
 
     fn streams_stay(
@@ -136,7 +133,7 @@ impl GroupMachine {
             None if is_joining => {}
             Some(group) if is_joining && group.is_empty_classic() => {}
             None => return Err(not_found(format!("Streams group {group_id} not found."))),
-            Some(_) => return Err(not_found(format!("Group {group_id} is not a streams group."))),
+            Some(_) => return Err(other_kind(GroupKind::Streams, group_id)),
         }
         let before = step.out.records.len();
         // An empty classic group has no say.
@@ -158,46 +155,15 @@ impl GroupMachine {
         request: &StreamsGroupHeartbeatRequest,
         step: &mut Step,
     ) -> Result<StreamsAnswer, ApiError> {
-        let group_id = &request.group_id;
-        let group = match self.groups.get_mut(group_id.as_str()) {
-            Some(Group::Streams(group)) => group,
-            Some(_) => return Err(not_found(format!("Group {group_id} is not a streams group."))),
-            None => return Err(not_found(format!("Group {group_id} not found."))),
+        self.leave_by_heartbeat::<Streams>(sender(request), step)?;
+        self.group_mut::<Streams>(&request.group_id)?.note_shutdown(request);
+        let response = StreamsGroupHeartbeatResponse {
+            member_id: request.member_id.clone(),
+            member_epoch: request.member_epoch,
+            status: Some(Vec::new()),
+            ..StreamsGroupHeartbeatResponse::default()
         };
-        group.leave(request, step)
-    }
-
-    /// The member's session has ended, or it has not given up tasks in time.
-    pub(in crate::group) fn streams_timed_out(
-        &mut self,
-        group_id: &str,
-        member_id: &Arc<str>,
-        why: &str,
-        step: &mut Step,
-    ) {
-        let Some(Group::Streams(group)) = self.groups.get_mut(group_id) else { return };
-        if group.members.contains_key(member_id) {
-            info!(group = group_id, member = %member_id, why, "a member is fenced");
-            group.fence(member_id, step);
-        }
-    }
-
-    /// The member's time to give up tasks is over.
-    pub(in crate::group) fn streams_revocation_timed_out(
-        &mut self,
-        group_id: &str,
-        member_id: &Arc<str>,
-        step: &mut Step,
-    ) {
-        let Some(Group::Streams(group)) = self.groups.get(group_id) else { return };
-        // A static member that has left for a while has the time of its session.
-        let is_late = |member: &Member| {
-            member.current.state == MemberState::UnrevokedTasks
-                && member.current.epoch != LEFT_FOR_A_WHILE
-        };
-        if group.members.get(member_id).is_some_and(is_late) {
-            self.streams_timed_out(group_id, member_id, "the rebalance timeout", step);
-        }
+        Ok(StreamsAnswer { response, missing: Vec::new() })
     }
 
     /// The group has waited long enough for its first members.
@@ -213,10 +179,6 @@ impl GroupMachine {
 }
 
 impl StreamsGroup {
-    pub(super) fn known(&self, member_id: &str) -> Result<&Member, ApiError> {
-        self.members.get(member_id).ok_or_else(|| unknown_member(&self.id, member_id))
-    }
-
     fn heartbeat(
         &mut self,
         heartbeat: &StreamsHeartbeat,
@@ -231,20 +193,12 @@ impl StreamsGroup {
         if self.members.values().all(|member| member.current.epoch == LEFT_FOR_A_WHILE) {
             self.volatile.shutdown = None;
         }
-        let replaced = match checked.sender {
-            Sender::Known => None,
-            Sender::New => {
-                debug!(group = %self.id, member = %member_id, "a member joins");
-                None
-            }
-            Sender::Replaces(old) => {
-                self.replace(&old, &member_id, step);
-                Some(old)
-            }
-        };
-        let before = self.members.get(&member_id).cloned();
+        if let Some(old) = &checked.replaced {
+            self.replace(old, &member_id, step, |_, _| {});
+        }
+        let before = self.member_or_new(&member_id);
         let was_empty = self.members.is_empty();
-        let must_assign = self.update_profile(&member_id, before.as_ref(), heartbeat, step);
+        let must_assign = self.update_profile(&before, heartbeat, step);
         if !self.has_topology(&checked.topology) {
             self.write_topology(checked.topology, &mut step.out.records);
         }
@@ -252,45 +206,43 @@ impl StreamsGroup {
             self.volatile.offsets.insert(member_id.clone(), offsets);
         }
         self.bump_if(must_assign, checked.configured, checked.metadata_hash, inputs, step);
-        if was_empty && inputs.settings.initial_rebalance_delay_ms > 0 && !self.volatile.is_delayed
-        {
+        let delay_ms = Millis::from(inputs.settings.initial_rebalance_delay_ms.value);
+        if was_empty && delay_ms > 0 && !self.volatile.is_delayed {
             self.volatile.is_delayed = true;
-            let timer = Timer::StreamsDelay(self.id.clone());
-            step.wake(timer, inputs.settings.initial_rebalance_delay_ms);
+            step.wake(Timer::StreamsDelay(self.id.clone()), delay_ms);
         }
         let delay = self.assign_if_due(inputs, step);
         self.reconcile(&member_id, owned(request).as_ref(), step)?;
-        step.watch(&self.id, &member_id, inputs.settings.session_timeout_ms);
-        if request.shutdown_application && self.volatile.shutdown.is_none() {
-            info!(group = %self.id, member = %member_id, "a member wants the application to stop");
-            self.volatile.shutdown = Some(member_id.clone());
-        }
-        let before = before.unwrap_or_else(|| Member::new(member_id));
-        let told = Told { before: &before, is_replaced: replaced.is_some(), delay };
-        answer::answer(self, heartbeat, &told, inputs, step.now)
+        step.watch(&self.id, &member_id, inputs.settings.common.session_ms());
+        self.note_shutdown(request);
+        let outcome = Outcome { before: &before, is_replaced: checked.replaced.is_some(), delay };
+        answer::answer(self, heartbeat, &outcome, inputs, step.now)
     }
 
-    /// Stores what the member says about itself. Returns whether the group needs a new assignment for it.
+    /// Remembers the first member that wants the whole application to stop.
+    fn note_shutdown(&mut self, request: &StreamsGroupHeartbeatRequest) {
+        if request.shutdown_application && self.volatile.shutdown.is_none() {
+            info!(group = %self.id, member = %request.member_id, "a member wants the application to stop");
+            self.volatile.shutdown = Some(request.member_id.as_str().into());
+        }
+    }
+
+    /// Stores the member's profile. Returns whether the group needs a new assignment for it.
     fn update_profile(
         &mut self,
-        member_id: &Arc<str>,
-        before: Option<&Member>,
+        before: &Member,
         heartbeat: &StreamsHeartbeat,
         step: &mut Step,
     ) -> bool {
-        let known = before.map(|member| member.profile.clone()).unwrap_or_default();
-        let profile = updated(&known, heartbeat);
-        if before.is_some() && profile == *known {
-            return false;
-        }
+        let known = &before.profile;
+        let profile = updated(known, heartbeat);
         // A static member may come back from another address without a rebalance.
         let matters = heartbeat.request.instance_id.is_none()
             || profile.topology_epoch != known.topology_epoch
             || profile.rack_id != known.rack_id
             || profile.client_tags != known.client_tags
             || profile.process_id != known.process_id;
-        self.write_member(member_id, Arc::new(profile), &mut step.out.records);
-        matters
+        self.store_profile(&before.id, profile, step) && matters
     }
 
     /// Raises the group's epoch if `must` is set, or if its topics or settings have changed.
@@ -303,88 +255,15 @@ impl StreamsGroup {
         step: &mut Step,
     ) {
         let is_ready = configured.problem.is_none();
-        let epoch = self.topology.as_ref().filter(|_| is_ready).map_or(-1, |known| known.epoch);
+        let epoch = self.own.topology.as_ref().filter(|_| is_ready).map_or(-1, |known| known.epoch);
         let configs = inputs.settings.configs();
         let basis = Basis { validated_topology_epoch: epoch, configs };
         self.volatile.configured = Some(configured);
-        self.volatile.is_fresh = true;
-        if must || metadata_hash != self.epochs.metadata_hash || basis != self.basis {
+        self.is_fresh = true;
+        if must || metadata_hash != self.epochs.metadata_hash || basis != self.own.basis {
             self.raise_epoch(metadata_hash, basis, step);
             step.metrics.streams_rebalances.add(1);
         }
-    }
-
-    fn raise_epoch(&mut self, metadata_hash: i64, basis: Basis, step: &mut Step) {
-        let epoch = self.epochs.group.saturating_add(1);
-        self.write_epoch(epoch, metadata_hash, basis, &mut step.out.records);
-        self.volatile.changed_at = step.now;
-        debug!(group = %self.id, epoch, "the group is to be assigned anew");
-    }
-
-    /// A static member replaces its earlier member id.
-    fn replace(&mut self, old: &Arc<str>, new: &Arc<str>, step: &mut Step) {
-        let Some(member) = self.members.get(old).cloned() else { return };
-        let target = self.target(old).cloned().unwrap_or_default();
-        info!(group = %self.id, old = %old, new = %new, "a static member takes its place again");
-        let out = &mut step.out.records;
-        self.write_removal(old, out);
-        self.write_member(new, member.profile.clone(), out);
-        self.write_target(new, target, out);
-        let current = Current { epoch: 0, previous_epoch: 0, ..member.current };
-        self.write_current(new, current, out);
-        step.cancel_all(&self.id, old);
-    }
-
-    fn leave(
-        &mut self,
-        request: &StreamsGroupHeartbeatRequest,
-        step: &mut Step,
-    ) -> Result<StreamsAnswer, ApiError> {
-        let member = match &request.instance_id {
-            None => self.known(&request.member_id)?,
-            Some(instance) => {
-                let member =
-                    self.static_member(instance).ok_or_else(|| unknown_instance(instance))?;
-                check_fenced(&member.id, &request.member_id, instance)?;
-                member
-            }
-        };
-        let (member_id, current) = (member.id.clone(), member.current.clone());
-        let epoch = request.member_epoch;
-        info!(group = %self.id, member = %member_id, epoch, "a member leaves");
-        if request.shutdown_application && self.volatile.shutdown.is_none() {
-            self.volatile.shutdown = Some(member_id.clone());
-        }
-        // A static member that leaves temporarily keeps its tasks, so that a restart does not affect the others.
-        if request.instance_id.is_some() && epoch == LEFT_FOR_A_WHILE {
-            let mut left = Current { epoch, revoking: Default::default(), ..current };
-            left.held.active.values_mut().for_each(|since| *since = 0);
-            self.write_current(&member_id, left, &mut step.out.records);
-        } else {
-            self.fence(&member_id, step);
-        }
-        let response = StreamsGroupHeartbeatResponse {
-            member_id: member_id.as_ref().into(),
-            member_epoch: epoch,
-            status: Some(Vec::new()),
-            ..StreamsGroupHeartbeatResponse::default()
-        };
-        Ok(StreamsAnswer { response, missing: Vec::new() })
-    }
-
-    /// Removes a member, so that the others get its tasks.
-    fn fence(&mut self, member_id: &Arc<str>, step: &mut Step) {
-        self.write_removal(member_id, &mut step.out.records);
-        step.cancel_all(&self.id, member_id);
-        self.raise_epoch(self.epochs.metadata_hash, self.basis.clone(), step);
-        if self.members.is_empty() {
-            self.write_target_epoch(self.epochs.group, 0, &mut step.out.records);
-        }
-    }
-
-    pub(super) fn watch_revocation(&self, member_id: &Arc<str>, member: &Member, step: &mut Step) {
-        let timer = Timer::Revocation { group: self.id.clone(), member: member_id.clone() };
-        step.wake(timer, Millis::from(member.profile.rebalance_timeout_ms));
     }
 
     /// Moves a member one step towards its target assignment.
@@ -394,8 +273,8 @@ impl StreamsGroup {
         owned: Option<&Tasks>,
         step: &mut Step,
     ) -> Result<(), ApiError> {
-        let member = self.known(member_id)?;
-        if member.current.is_reconciled_to(self.epochs.assignment) {
+        let member = self.member(member_id)?;
+        if member.is_reconciled_to(self.epochs.assignment) {
             return Ok(());
         }
         let nothing = Tasks::default();
@@ -414,15 +293,7 @@ impl StreamsGroup {
             process: &process,
         }
         .step()?;
-        if next == member.current {
-            return Ok(());
-        }
-        if next.state == MemberState::UnrevokedTasks {
-            self.watch_revocation(member_id, member, step);
-        } else {
-            step.cancel(Timer::Revocation { group: self.id.clone(), member: member_id.clone() });
-        }
-        self.write_current(member_id, next, &mut step.out.records);
+        self.store_current(member_id, next, step);
         Ok(())
     }
 }

@@ -3,7 +3,7 @@
 //!
 //! A request goes through `heartbeat`: check it (`checks`, `admission`), fit the topology to the topics that exist
 //! ([`configure`], `partitions`), raise the group's epoch if something has changed, compute the target assignment
-//! (`target`, [`assign`]), and move the member towards it ([`reconcile`]). Each step changes the [`group`] in memory
+//! (`target`, [`assign`]), and move the member towards it ([`reconcile`]). Each step changes the group in memory
 //! and writes a record (`records`). A new shard replays the records and gets the same group. While the shard runs,
 //! committed records change nothing.
 //!
@@ -11,10 +11,10 @@
 //!
 //! # Reading order
 //!
-//! 1. [`tasks`], [`topology`], `member`, [`group`] and `volatile`: the state.
+//! 1. [`super::modern`], then [`tasks`], [`topology`], `member` and `protocol`: the state.
 //! 2. [`heartbeat`] with `checks` and `admission`; `answer` makes the response.
 //! 3. [`configure`] and `partitions`; `target` and [`assign`]; [`reconcile`].
-//! 4. `modern`, `settings`, `describe`, `records`.
+//! 4. `settings`, `describe`, `records`.
 //!
 //! Epochs and states of members are those of consumer groups ([`super::consumer`]), with tasks in place of partitions.
 //!
@@ -47,16 +47,14 @@ mod checks;
 pub mod configure;
 // StreamsGroupDescribe.
 mod describe;
-// The state of one group.
-pub(crate) mod group;
 // StreamsGroupHeartbeat.
 pub mod heartbeat;
 // One member.
 pub(crate) mod member;
-// The interface of groups whose coordinator assigns.
-mod modern;
 // The numbers of partitions of internal topics.
 mod partitions;
+// The state of one group.
+pub(crate) mod protocol;
 // The steps of a member towards its target assignment.
 pub(crate) mod reconcile;
 // Keys and values of streams groups.
@@ -69,5 +67,3 @@ mod target;
 pub(crate) mod tasks;
 // The topology of an application.
 pub(crate) mod topology;
-// State without records.
-mod volatile;

@@ -4,9 +4,10 @@
 //! task that another of them still has in any role. A member that changes its own role for a task does so in one step:
 //! the state stays where it is. Pure.
 
-use super::member::{Current, MemberState};
-use super::tasks::{Held, TaskId, TaskSet, Tasks};
+use super::member::Current;
+use super::tasks::{AssignedTasks, TaskId, TaskSet, Tasks};
 use crate::error::{ApiError, ErrorCode};
+use crate::group::modern::member::MemberState;
 
 /// The inputs for the next step of one member.
 pub(crate) struct Reconciler<'a> {
@@ -27,9 +28,9 @@ pub(crate) struct Reconciler<'a> {
 /// The next assignment while it is being made: what stays, what goes, and what comes.
 #[derive(Default)]
 struct Next {
-    held: Held,
-    revoking: Held,
-    coming: Held,
+    assigned: AssignedTasks,
+    revoking: AssignedTasks,
+    coming: AssignedTasks,
     waits: bool,
 }
 
@@ -42,9 +43,9 @@ impl Reconciler<'_> {
         let current = self.current;
         Ok(match current.state {
             MemberState::Stable if current.epoch == self.target_epoch => current.clone(),
-            MemberState::Stable | MemberState::UnreleasedTasks => self.next(current.epoch),
-            MemberState::UnrevokedTasks if self.may_have(&current.revoking) => current.clone(),
-            MemberState::UnrevokedTasks => self.next(current.epoch.saturating_add(1)),
+            MemberState::Stable | MemberState::Unreleased => self.next(current.epoch),
+            MemberState::Unrevoked if self.may_have(&current.revoking) => current.clone(),
+            MemberState::Unrevoked => self.next(current.epoch.saturating_add(1)),
             MemberState::Unknown if self.owned.is_some_and(Tasks::is_empty) => {
                 self.next(self.target_epoch)
             }
@@ -58,7 +59,7 @@ impl Reconciler<'_> {
     }
 
     /// Whether the member still has some of these tasks. Without a report it may.
-    fn may_have(&self, tasks: &Held) -> bool {
+    fn may_have(&self, tasks: &AssignedTasks) -> bool {
         self.owned.is_none_or(|owned| tasks.overlaps(owned))
     }
 
@@ -72,31 +73,37 @@ impl Reconciler<'_> {
         self.keep_copies_until_promoted(&mut next, must_revoke);
         let previous_epoch = self.current.epoch;
         if must_revoke {
-            let (held, revoking) = (next.held, next.revoking);
-            let state = MemberState::UnrevokedTasks;
-            return Current { epoch, previous_epoch, state, held, revoking };
+            let (assigned, revoking) = (next.assigned, next.revoking);
+            let state = MemberState::Unrevoked;
+            return Current { epoch, previous_epoch, state, assigned, revoking };
         }
-        next.held.active.extend(next.coming.active);
-        next.held.standby.extend(next.coming.standby);
-        next.held.warmup.extend(next.coming.warmup);
-        let state = if next.waits { MemberState::UnreleasedTasks } else { MemberState::Stable };
-        let revoking = Held::default();
-        Current { epoch: self.target_epoch, previous_epoch, state, held: next.held, revoking }
+        next.assigned.active.extend(next.coming.active);
+        next.assigned.standby.extend(next.coming.standby);
+        next.assigned.warmup.extend(next.coming.warmup);
+        let state = if next.waits { MemberState::Unreleased } else { MemberState::Stable };
+        let revoking = AssignedTasks::default();
+        Current {
+            epoch: self.target_epoch,
+            previous_epoch,
+            state,
+            assigned: next.assigned,
+            revoking,
+        }
     }
 
     fn sort_active(&self, next: &mut Next) {
-        for (task, since) in &self.current.held.active {
+        for (task, since) in &self.current.assigned.active {
             let is_wanted = self.target.active.contains(task);
-            let into = if is_wanted { &mut next.held } else { &mut next.revoking };
+            let into = if is_wanted { &mut next.assigned } else { &mut next.revoking };
             into.active.insert(task.clone(), *since);
         }
         for task in &self.target.active {
-            if next.held.active.contains_key(task) {
+            if next.assigned.active.contains_key(task) {
                 continue;
             }
             let is_taken = (self.owner)(task).is_some()
-                || self.other_has(task, |held| &held.standby)
-                || self.other_has(task, |held| &held.warmup);
+                || self.other_has(task, |tasks| &tasks.standby)
+                || self.other_has(task, |tasks| &tasks.warmup);
             if is_taken {
                 next.waits = true;
             } else {
@@ -106,54 +113,54 @@ impl Reconciler<'_> {
     }
 
     fn sort_standby(&self, next: &mut Next) {
-        let (kept, gone) = split(&self.current.held.standby, &self.target.standby);
+        let (kept, gone) = split(&self.current.assigned.standby, &self.target.standby);
         for task in self.target.standby.difference(&kept) {
-            let is_active_here =
-                (self.owner)(task) == Some(true) && !self.current.held.active.contains_key(task);
+            let is_active_here = (self.owner)(task) == Some(true)
+                && !self.current.assigned.active.contains_key(task);
             if is_active_here
-                || self.process_has(task, |held| &held.standby)
-                || self.other_has(task, |held| &held.warmup)
+                || self.process_has(task, |tasks| &tasks.standby)
+                || self.other_has(task, |tasks| &tasks.warmup)
             {
                 next.waits = true;
             } else {
                 next.coming.standby.insert(task.clone());
             }
         }
-        (next.held.standby, next.revoking.standby) = (kept, gone);
+        (next.assigned.standby, next.revoking.standby) = (kept, gone);
     }
 
     fn sort_warmup(&self, next: &mut Next) {
-        let (kept, gone) = split(&self.current.held.warmup, &self.target.warmup);
+        let (kept, gone) = split(&self.current.assigned.warmup, &self.target.warmup);
         for task in self.target.warmup.difference(&kept) {
             if (self.owner)(task) == Some(true)
-                || self.other_has(task, |held| &held.standby)
-                || self.process_has(task, |held| &held.warmup)
+                || self.other_has(task, |tasks| &tasks.standby)
+                || self.process_has(task, |tasks| &tasks.warmup)
             {
                 next.waits = true;
             } else {
                 next.coming.warmup.insert(task.clone());
             }
         }
-        (next.held.warmup, next.revoking.warmup) = (kept, gone);
+        (next.assigned.warmup, next.revoking.warmup) = (kept, gone);
     }
 
     /// A task whose state is on the member already gets its new role at once: from active to standby, and between
     /// standby and warm-up.
     fn change_roles(&self, next: &mut Next) {
-        for task in self.current.held.active.keys() {
+        for task in self.current.assigned.active.keys() {
             if next.coming.standby.remove(task) {
-                next.held.standby.insert(task.clone());
+                next.assigned.standby.insert(task.clone());
             }
         }
-        for task in &self.current.held.standby {
+        for task in &self.current.assigned.standby {
             if next.coming.warmup.remove(task) {
-                next.held.warmup.insert(task.clone());
+                next.assigned.warmup.insert(task.clone());
                 next.revoking.standby.remove(task);
             }
         }
-        for task in &self.current.held.warmup {
+        for task in &self.current.assigned.warmup {
             if next.coming.standby.remove(task) {
-                next.held.standby.insert(task.clone());
+                next.assigned.standby.insert(task.clone());
                 next.revoking.warmup.remove(task);
             }
         }
@@ -169,23 +176,23 @@ impl Reconciler<'_> {
             self.target.active.contains(*task) && !comes_now
         };
         let standby: Vec<TaskId> =
-            self.current.held.standby.iter().filter(is_kept).cloned().collect();
+            self.current.assigned.standby.iter().filter(is_kept).cloned().collect();
         let warmup: Vec<TaskId> =
-            self.current.held.warmup.iter().filter(is_kept).cloned().collect();
-        next.held.standby.extend(standby);
-        next.held.warmup.extend(warmup);
+            self.current.assigned.warmup.iter().filter(is_kept).cloned().collect();
+        next.assigned.standby.extend(standby);
+        next.assigned.warmup.extend(warmup);
     }
 
     /// Whether a member of the process has the task in this role, or must still give it up.
-    fn process_has(&self, task: &TaskId, role: fn(&Held) -> &TaskSet) -> bool {
+    fn process_has(&self, task: &TaskId, role: fn(&AssignedTasks) -> &TaskSet) -> bool {
         self.process.iter().any(|member| {
-            role(&member.held).contains(task) || role(&member.revoking).contains(task)
+            role(&member.assigned).contains(task) || role(&member.revoking).contains(task)
         })
     }
 
     /// The same for the other members of the process.
-    fn other_has(&self, task: &TaskId, role: fn(&Held) -> &TaskSet) -> bool {
-        !role(&self.current.held).contains(task) && self.process_has(task, role)
+    fn other_has(&self, task: &TaskId, role: fn(&AssignedTasks) -> &TaskSet) -> bool {
+        !role(&self.current.assigned).contains(task) && self.process_has(task, role)
     }
 }
 

@@ -3,11 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::member::{Current, MemberState, Profile};
-use super::tasks::{Held, TaskId, TaskSet, Tasks, grouped, of_subtopology};
-use crate::group::modern::records::group_records;
+use super::member::{Current, Profile};
+use super::protocol::Streams;
+use super::tasks::{AssignedTasks, TaskId, TaskSet, Tasks, grouped, of_subtopology};
+use crate::group::kind::GroupKind;
+use crate::group::modern::member::MemberState;
+use crate::group::modern::records::{Change, change_records, group_records};
 use crate::wire::stored::group::{
-    Endpoint, KeyValue, StreamsGroupCurrentMemberAssignmentKey,
+    Endpoint, GroupKey, GroupValue, KeyValue, StreamsGroupCurrentMemberAssignmentKey,
     StreamsGroupCurrentMemberAssignmentValue, StreamsGroupMemberMetadataKey,
     StreamsGroupMemberMetadataValue, StreamsGroupMetadataKey, StreamsGroupMetadataValue,
     StreamsGroupTargetAssignmentMemberKey, StreamsGroupTargetAssignmentMemberValue,
@@ -15,26 +18,28 @@ use crate::wire::stored::group::{
     StreamsGroupTopologyKey, StreamsGroupTopologyValue, TargetTaskIds, TaskIds,
 };
 
+change_records! {
+    Streams;
+    Profile: StreamsGroupMemberMetadata(StreamsGroupMemberMetadataKey)
+        by write_member, read_member;
+    Target: StreamsGroupTargetAssignmentMember(StreamsGroupTargetAssignmentMemberKey)
+        by write_target, read_target;
+    Current: StreamsGroupCurrentMemberAssignment(StreamsGroupCurrentMemberAssignmentKey)
+        by write_current, read_current;
+    => TargetEpoch: StreamsGroupTargetAssignmentMetadata(
+        StreamsGroupTargetAssignmentMetadataKey, StreamsGroupTargetAssignmentMetadataValue
+    );
+}
+
 group_records! {
     /// The group's epoch, the hash of its topics, and the settings of its assignment.
     metadata(): StreamsGroupMetadataKey => StreamsGroupMetadataValue;
     /// The topology.
     topology(): StreamsGroupTopologyKey => StreamsGroupTopologyValue;
-    /// A member's description of itself.
-    member(member_id): StreamsGroupMemberMetadataKey => StreamsGroupMemberMetadataValue;
-    /// The epoch and the time of the target assignment.
-    target_epoch():
-        StreamsGroupTargetAssignmentMetadataKey => StreamsGroupTargetAssignmentMetadataValue;
-    /// A member's target assignment.
-    target(member_id):
-        StreamsGroupTargetAssignmentMemberKey => StreamsGroupTargetAssignmentMemberValue;
-    /// A member's current assignment.
-    current(member_id):
-        StreamsGroupCurrentMemberAssignmentKey => StreamsGroupCurrentMemberAssignmentValue;
 }
 
-/// Writes what a member says about itself.
-pub(super) fn write_member(profile: &Profile) -> StreamsGroupMemberMetadataValue {
+/// Writes a member's profile.
+fn write_member(profile: &Profile) -> StreamsGroupMemberMetadataValue {
     let tag = |(key, value): (&String, &String)| KeyValue {
         key: key.clone(),
         value: value.clone(),
@@ -59,9 +64,9 @@ pub(super) fn write_member(profile: &Profile) -> StreamsGroupMemberMetadataValue
     }
 }
 
-/// Reads what a member says about itself.
-pub(super) fn read_member(value: StreamsGroupMemberMetadataValue) -> Profile {
-    Profile {
+/// Reads a member's profile.
+fn read_member(value: StreamsGroupMemberMetadataValue) -> Arc<Profile> {
+    Arc::new(Profile {
         instance_id: value.instance_id.map(Into::into),
         rack_id: value.rack_id,
         client_id: value.client_id,
@@ -71,11 +76,11 @@ pub(super) fn read_member(value: StreamsGroupMemberMetadataValue) -> Profile {
         process_id: value.process_id.into(),
         endpoint: value.user_endpoint.map(|endpoint| (endpoint.host, endpoint.port)),
         client_tags: value.client_tags.into_iter().map(|tag| (tag.key, tag.value)).collect(),
-    }
+    })
 }
 
 /// Writes a target assignment.
-pub(super) fn write_target(target: &Tasks) -> StreamsGroupTargetAssignmentMemberValue {
+fn write_target(target: &Tasks) -> StreamsGroupTargetAssignmentMemberValue {
     let write = |tasks: &TaskSet| -> Vec<TargetTaskIds> {
         let groups = grouped(tasks).into_iter();
         let ids = |(subtopology_id, partitions)| TargetTaskIds {
@@ -94,7 +99,7 @@ pub(super) fn write_target(target: &Tasks) -> StreamsGroupTargetAssignmentMember
 }
 
 /// Reads a target assignment.
-pub(super) fn read_target(value: &StreamsGroupTargetAssignmentMemberValue) -> Tasks {
+fn read_target(value: StreamsGroupTargetAssignmentMemberValue) -> Tasks {
     let read = |tasks: &[TargetTaskIds]| -> TaskSet {
         tasks.iter().flat_map(|ids| of_subtopology(&ids.subtopology_id, &ids.partitions)).collect()
     };
@@ -106,14 +111,14 @@ pub(super) fn read_target(value: &StreamsGroupTargetAssignmentMemberValue) -> Ta
 }
 
 /// Writes a current assignment.
-pub(super) fn write_current(current: &Current) -> StreamsGroupCurrentMemberAssignmentValue {
+fn write_current(current: &Current) -> StreamsGroupCurrentMemberAssignmentValue {
     StreamsGroupCurrentMemberAssignmentValue {
         member_epoch: current.epoch,
         previous_member_epoch: current.previous_epoch,
-        state: current.state.code(),
-        active_tasks: write_active(&current.held.active),
-        standby_tasks: write_copies(&current.held.standby),
-        warmup_tasks: write_copies(&current.held.warmup),
+        state: current.state.code(GroupKind::Streams),
+        active_tasks: write_active(&current.assigned.active),
+        standby_tasks: write_copies(&current.assigned.standby),
+        warmup_tasks: write_copies(&current.assigned.warmup),
         active_tasks_pending_revocation: write_active(&current.revoking.active),
         standby_tasks_pending_revocation: write_copies(&current.revoking.standby),
         warmup_tasks_pending_revocation: write_copies(&current.revoking.warmup),
@@ -122,18 +127,18 @@ pub(super) fn write_current(current: &Current) -> StreamsGroupCurrentMemberAssig
 }
 
 /// Reads a current assignment.
-pub(super) fn read_current(value: &StreamsGroupCurrentMemberAssignmentValue) -> Current {
+fn read_current(value: StreamsGroupCurrentMemberAssignmentValue) -> Current {
     let epoch = value.member_epoch;
     Current {
         epoch,
         previous_epoch: value.previous_member_epoch,
-        state: MemberState::from_code(value.state),
-        held: Held {
+        state: MemberState::from_code(value.state, GroupKind::Streams),
+        assigned: AssignedTasks {
             active: read_active(&value.active_tasks, epoch),
             standby: read_copies(&value.standby_tasks),
             warmup: read_copies(&value.warmup_tasks),
         },
-        revoking: Held {
+        revoking: AssignedTasks {
             active: read_active(&value.active_tasks_pending_revocation, epoch),
             standby: read_copies(&value.standby_tasks_pending_revocation),
             warmup: read_copies(&value.warmup_tasks_pending_revocation),

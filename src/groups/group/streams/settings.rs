@@ -5,136 +5,91 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::config::Config;
+use crate::group::kind::GroupKind;
+use crate::group::modern::settings::{Bounded, CommonSettings, bounded};
 use crate::metadata::Image;
 use crate::metadata::configs::ResourceType;
-use crate::types::Millis;
 
-/// A number with the limits for the values of single groups.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Bounded {
-    value: i64,
-    min: i64,
-    max: i64,
-}
-
-const fn bounded(value: i64, min: i64, max: i64) -> Bounded {
-    Bounded { value, min, max }
-}
-
-/// The broker's settings for streams groups.
+/// The settings of streams groups (KIP-1071).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StreamsSettings {
-    session_timeout_ms: Bounded,
-    heartbeat_interval_ms: Bounded,
-    assignment_interval_ms: Bounded,
-    initial_rebalance_delay_ms: Bounded,
-    standby_replicas: Bounded,
-    task_offset_interval_ms: Bounded,
-    acceptable_recovery_lag: Bounded,
-    rack_aware_tags: Arc<str>,
-    size_max: usize,
-}
-
-/// The settings of one streams group.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct GroupSettings {
-    /// `streams.session.timeout.ms`.
-    pub(crate) session_timeout_ms: Millis,
-    /// `streams.heartbeat.interval.ms`.
-    pub(crate) heartbeat_interval_ms: i32,
-    /// `streams.assignment.interval.ms`.
-    pub(crate) assignment_interval_ms: Millis,
+    pub(crate) common: CommonSettings,
     /// `streams.initial.rebalance.delay.ms`.
-    pub(crate) initial_rebalance_delay_ms: Millis,
+    pub(crate) initial_rebalance_delay_ms: Bounded,
     /// `streams.num.standby.replicas`.
-    pub(crate) standby_replicas: usize,
+    pub(crate) standby_replicas: Bounded,
     /// `streams.task.offset.interval.ms`.
-    pub(crate) task_offset_interval_ms: i32,
+    pub(crate) task_offset_interval_ms: Bounded,
     /// `streams.acceptable.recovery.lag`.
-    pub(crate) acceptable_recovery_lag: i64,
+    pub(crate) acceptable_recovery_lag: Bounded<i64>,
     /// `streams.rack.aware.assignment.tags`.
-    pub(crate) rack_aware_tags: Vec<String>,
-    /// `group.streams.max.size`.
-    pub(crate) size_max: usize,
+    pub(crate) rack_aware_tags: Arc<[String]>,
 }
 
 impl StreamsSettings {
     pub(in crate::group) fn of(config: &Config) -> Self {
-        let default = Self::default();
-        let number = |name: &str, or: i64| {
-            let value = config.value(&format!("group.streams.{name}"));
-            value.and_then(|value| value.as_i64()).unwrap_or(or)
-        };
-        let within = |name: &str, or: Bounded| {
-            let limit = |which: &str, or| number(&format!("{which}.{name}"), or);
-            bounded(number(name, or.value), limit("min", or.min), limit("max", or.max))
-        };
-        let standby_replicas = bounded(
-            number("num.standby.replicas", default.standby_replicas.value),
-            default.standby_replicas.min,
-            number("max.standby.replicas", default.standby_replicas.max),
-        );
-        let tags = config.get("group.streams.rack.aware.assignment.tags");
         Self {
-            session_timeout_ms: within("session.timeout.ms", default.session_timeout_ms),
-            heartbeat_interval_ms: within("heartbeat.interval.ms", default.heartbeat_interval_ms),
-            assignment_interval_ms: within(
-                "assignment.interval.ms",
-                default.assignment_interval_ms,
+            common: CommonSettings {
+                session_timeout_ms: bounded(
+                    config.group_streams_session_timeout_ms(),
+                    config.group_streams_min_session_timeout_ms(),
+                    config.group_streams_max_session_timeout_ms(),
+                ),
+                heartbeat_interval_ms: bounded(
+                    config.group_streams_heartbeat_interval_ms(),
+                    config.group_streams_min_heartbeat_interval_ms(),
+                    config.group_streams_max_heartbeat_interval_ms(),
+                ),
+                assignment_interval_ms: bounded(
+                    config.group_streams_assignment_interval_ms(),
+                    config.group_streams_min_assignment_interval_ms(),
+                    config.group_streams_max_assignment_interval_ms(),
+                ),
+                size_max: usize::try_from(config.group_streams_max_size()).unwrap_or(1),
+            },
+            initial_rebalance_delay_ms: bounded(
+                config.group_streams_initial_rebalance_delay_ms(),
+                0,
+                i32::MAX,
             ),
-            initial_rebalance_delay_ms: within(
-                "initial.rebalance.delay.ms",
-                default.initial_rebalance_delay_ms,
+            standby_replicas: bounded(
+                config.group_streams_num_standby_replicas(),
+                0,
+                config.group_streams_max_standby_replicas(),
             ),
-            standby_replicas,
-            task_offset_interval_ms: within(
-                "task.offset.interval.ms",
-                default.task_offset_interval_ms,
+            task_offset_interval_ms: bounded(
+                config.group_streams_task_offset_interval_ms(),
+                config.group_streams_min_task_offset_interval_ms(),
+                i32::MAX,
             ),
-            acceptable_recovery_lag: within(
-                "acceptable.recovery.lag",
-                default.acceptable_recovery_lag,
+            acceptable_recovery_lag: bounded(
+                config.group_streams_acceptable_recovery_lag(),
+                0,
+                i64::MAX,
             ),
-            rack_aware_tags: tags.unwrap_or_default().into(),
-            size_max: usize::try_from(number("max.size", i64::from(i32::MAX))).unwrap_or(1),
+            rack_aware_tags: tags(&config.group_streams_rack_aware_assignment_tags().join(",")),
         }
     }
 
-    /// The settings of a group: its own values within the broker's limits, else the broker's.
-    pub(in crate::group) fn of_group(&self, image: &Image, group_id: &str) -> GroupSettings {
-        let own = image.configs.get(ResourceType::GROUP, group_id);
-        let own = |name: &str| own?.get(format!("streams.{name}").as_str());
-        let value = |name: &str, broker: Bounded| {
-            let own = own(name).and_then(|text| text.trim().parse::<i64>().ok());
-            own.map_or(broker.value, |value| value.min(broker.max).max(broker.min))
-        };
-        let int = |name: &str, broker| i32::try_from(value(name, broker)).unwrap_or(i32::MAX);
-        let tags = own("rack.aware.assignment.tags").map(|text| text.as_ref());
-        let tags: &str = tags.unwrap_or(&self.rack_aware_tags);
-        let tags = tags.split(',').map(str::trim).filter(|tag| !tag.is_empty());
-        GroupSettings {
-            session_timeout_ms: value("session.timeout.ms", self.session_timeout_ms),
-            heartbeat_interval_ms: int("heartbeat.interval.ms", self.heartbeat_interval_ms),
-            assignment_interval_ms: value("assignment.interval.ms", self.assignment_interval_ms),
-            initial_rebalance_delay_ms: value(
-                "initial.rebalance.delay.ms",
-                self.initial_rebalance_delay_ms,
-            ),
-            standby_replicas: usize::try_from(value("num.standby.replicas", self.standby_replicas))
-                .unwrap_or(0),
-            task_offset_interval_ms: int("task.offset.interval.ms", self.task_offset_interval_ms),
-            acceptable_recovery_lag: value("acceptable.recovery.lag", self.acceptable_recovery_lag),
-            rack_aware_tags: tags.map(Into::into).collect(),
-            size_max: self.size_max,
+    /// These settings with the group's own values, within the broker's limits.
+    pub(super) fn of_group(&self, image: &Image, group_id: &str) -> Self {
+        let mut settings = self.clone();
+        let Some(own) = image.configs.get(ResourceType::GROUP, group_id) else { return settings };
+        settings.common = self.common.of_group(GroupKind::Streams, image, group_id);
+        settings.initial_rebalance_delay_ms.read(own, "streams.initial.rebalance.delay.ms");
+        settings.standby_replicas.read(own, "streams.num.standby.replicas");
+        settings.task_offset_interval_ms.read(own, "streams.task.offset.interval.ms");
+        settings.acceptable_recovery_lag.read(own, "streams.acceptable.recovery.lag");
+        if let Some(list) = own.get("streams.rack.aware.assignment.tags") {
+            settings.rack_aware_tags = tags(list);
         }
+        settings
     }
-}
 
-impl GroupSettings {
     /// The settings that the assignor uses, as the group's record has them.
     pub(super) fn configs(&self) -> BTreeMap<String, String> {
         let mut configs = BTreeMap::new();
-        configs.insert("num.standby.replicas".into(), self.standby_replicas.to_string());
+        configs.insert("num.standby.replicas".into(), self.standby_replicas.value.to_string());
         if !self.rack_aware_tags.is_empty() {
             configs.insert("rack.aware.assignment.tags".into(), self.rack_aware_tags.join(","));
         }
@@ -142,32 +97,20 @@ impl GroupSettings {
     }
 }
 
+fn tags(list: &str) -> Arc<[String]> {
+    list.split(',').map(str::trim).filter(|tag| !tag.is_empty()).map(Into::into).collect()
+}
+
 impl Default for StreamsSettings {
     /// Kafka's defaults.
     fn default() -> Self {
-        const ANY: i64 = i64::MAX;
         Self {
-            session_timeout_ms: bounded(45_000, 45_000, 60_000),
-            heartbeat_interval_ms: bounded(5_000, 5_000, 15_000),
-            assignment_interval_ms: bounded(1_000, 0, 15_000),
-            initial_rebalance_delay_ms: bounded(3_000, 0, ANY),
+            common: CommonSettings::default(),
+            initial_rebalance_delay_ms: bounded(3_000, 0, i32::MAX),
             standby_replicas: bounded(0, 0, 2),
-            task_offset_interval_ms: bounded(60_000, 15_000, ANY),
-            acceptable_recovery_lag: bounded(10_000, 0, ANY),
-            rack_aware_tags: "".into(),
-            size_max: i32::MAX as usize,
+            task_offset_interval_ms: bounded(60_000, 15_000, i32::MAX),
+            acceptable_recovery_lag: bounded(10_000, 0, i64::MAX),
+            rack_aware_tags: Arc::default(),
         }
-    }
-}
-
-#[cfg(test)]
-impl StreamsSettings {
-    /// Other values for tests.
-    pub(in crate::group) fn set_standbys(&mut self, replicas: usize) {
-        self.standby_replicas.value = replicas as i64;
-    }
-
-    pub(in crate::group) fn set_delay(&mut self, delay_ms: Millis) {
-        self.initial_rebalance_delay_ms.value = delay_ms;
     }
 }

@@ -3,13 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use tracing::info;
-
-use super::assign::{Spec, SpecMember, assign};
-use super::group::StreamsGroup;
+use super::assign::{NAME, Spec, SpecMember, assign};
 use super::heartbeat::Inputs;
+use super::protocol::StreamsGroup;
 use super::tasks::Tasks;
 use crate::group::step::Step;
+use crate::types::Millis;
 
 impl StreamsGroup {
     /// Computes the target assignment for the current epoch, unless it must wait. Returns the reason to wait, as
@@ -25,17 +24,13 @@ impl StreamsGroup {
         if !self.epochs.is_assignment_due() {
             return None;
         }
-        if self.epochs.is_assignment_recent(inputs.settings.assignment_interval_ms, step.now) {
+        let interval_ms = Millis::from(inputs.settings.common.assignment_interval_ms.value);
+        if self.epochs.is_assignment_recent(interval_ms, step.now) {
             return Some("Assignment delayed due to the configured assignment interval.");
         }
         let ids: Vec<Arc<str>> = self.members.keys().cloned().collect();
-        for (member_id, target) in ids.iter().zip(self.targets_anew(inputs)) {
-            if self.target(member_id) != Some(&target) {
-                self.write_target(member_id, target, &mut step.out.records);
-            }
-        }
-        self.write_target_epoch(self.epochs.group, step.now, &mut step.out.records);
-        info!(group = %self.id, epoch = self.epochs.group, members = ids.len(), "a new target assignment");
+        let targets = self.targets_anew(inputs);
+        self.store_targets(ids.into_iter().zip(targets), NAME, step);
         None
     }
 
@@ -47,13 +42,13 @@ impl StreamsGroup {
         let nothing = BTreeMap::new();
         let members = self.members.values().map(|member| SpecMember {
             process_id: &member.profile.process_id,
-            current: &member.current.held,
+            current: &member.current.assigned,
             offsets: self.volatile.offsets.get(&member.id).map_or(&nothing, |known| &known.offsets),
         });
         assign(&Spec {
             members: members.collect(),
             subtopologies: &configured.subtopologies,
-            standbys: inputs.settings.standby_replicas,
+            standbys: usize::try_from(inputs.settings.standby_replicas.value).unwrap_or(0),
         })
     }
 }

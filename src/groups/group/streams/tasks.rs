@@ -50,7 +50,7 @@ impl Tasks {
 
 /// The tasks that a member has.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Held {
+pub(crate) struct AssignedTasks {
     /// Its active tasks, each with the group epoch at which it was assigned. Commits of an earlier epoch of the member
     /// are accepted from there on.
     pub(crate) active: BTreeMap<TaskId, i32>,
@@ -60,7 +60,7 @@ pub(crate) struct Held {
     pub(crate) warmup: TaskSet,
 }
 
-impl Held {
+impl AssignedTasks {
     pub(crate) fn is_empty(&self) -> bool {
         self.active.is_empty() && self.standby.is_empty() && self.warmup.is_empty()
     }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::super::classic::{ClassicGroup, State};
 use super::super::machine::Group;
 use super::super::request::{GroupReply, GroupRequest, RequestContext};
-use super::super::settings::Settings;
+use super::super::settings::GroupSettings;
 use super::replies::{recorded, show_group};
 use super::shard::{Replies, Shard, subscription};
 use crate::random::Random;
@@ -271,12 +271,12 @@ fn check(shard: &Shard, generations: &mut BTreeMap<Arc<str>, i32>) {
 
 fn history(seed: u64, steps: usize) {
     let mut dice = Random::new(seed);
-    let settings = Settings {
+    let settings = GroupSettings {
         max_size: 2 + dice.below(4),
         initial_rebalance_delay_ms: dice.below(5_000) as i64,
         offsets_retention_ms: 100_000,
         retention_check_interval_ms: 20_000,
-        ..Settings::default()
+        ..GroupSettings::default()
     };
     let mut shard = Shard::new(settings);
     let mut clients = Clients::default();

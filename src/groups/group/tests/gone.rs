@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::super::request::{GroupReply, GroupRequest};
-use super::super::settings::Settings;
+use super::super::settings::GroupSettings;
 use super::shard::Shard;
 use crate::metadata::Image;
 use crate::metadata::topics::TopicImage;
@@ -29,7 +29,7 @@ fn cluster(topic: u8) -> Arc<Image> {
 
 /// A shard with two offsets for the first topic: partition 0 was committed by the topic's name, partition 1 by its id.
 fn shard() -> Shard {
-    let mut shard = Shard::new(Settings::default());
+    let mut shard = Shard::new(GroupSettings::default());
     for (partition_index, topic_id) in [(0, TopicId::ZERO), (1, id(1))] {
         let partition = OffsetCommitRequestPartition { partition_index, ..Default::default() };
         let topic = OffsetCommitRequestTopic {

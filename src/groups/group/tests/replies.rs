@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::super::kind::GroupKind;
 use super::super::machine::{Group, GroupMachine};
+use super::super::modern::member::MemberState;
 use super::super::records::{self, Entry};
 use super::super::request::GroupReply;
 use super::consumer::scripting;
@@ -206,6 +207,15 @@ fn show_record(record: &StoredRecord) -> String {
         }
         Entry::Modern { key, value, .. } => scripting::show_record(&key, value.as_ref()),
         Entry::Unknown(record_type) => format!("unknown type={record_type}"),
+    }
+}
+
+/// Kafka's name of a member's state.
+pub(super) fn show_state(code: i8, kind: GroupKind) -> String {
+    let parts = if kind == GroupKind::Streams { "Tasks" } else { "Partitions" };
+    match MemberState::from_code(code, kind) {
+        state @ (MemberState::Unrevoked | MemberState::Unreleased) => format!("{state:?}{parts}"),
+        state => format!("{state:?}"),
     }
 }
 

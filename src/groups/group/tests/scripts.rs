@@ -12,7 +12,7 @@ use goldenscript::{ArgumentConsumer, Command, Runner};
 use super::super::describe::Filters;
 use super::super::machine::Group;
 use super::super::request::{GroupRequest, RequestContext};
-use super::super::settings::Settings;
+use super::super::settings::GroupSettings;
 use super::consumer::scripting;
 use super::replies::{show, show_group, show_records};
 use super::shard::{BEGIN, Replies, Shard, full_name, subscription};
@@ -45,7 +45,7 @@ struct Script {
 
 impl Script {
     fn new() -> Self {
-        Self { shard: Shard::new(Settings::default()), shown: 0 }
+        Self { shard: Shard::new(GroupSettings::default()), shown: 0 }
     }
 
     fn ask(&mut self, request: GroupRequest) -> String {
@@ -238,16 +238,16 @@ fn delete_offsets(args: &mut ArgumentConsumer<'_>) -> Outcome<GroupRequest> {
     Ok(GroupRequest::DeleteOffsets(request))
 }
 
-fn settings(args: &mut ArgumentConsumer<'_>) -> Outcome<Settings> {
-    let default = Settings::default();
+fn settings(args: &mut ArgumentConsumer<'_>) -> Outcome<GroupSettings> {
+    let default = GroupSettings::default();
     let mut consumer = default.consumer;
-    consumer.size_max = number(args, "consumers-max", consumer.size_max)?;
+    consumer.common.size_max = number(args, "consumers-max", consumer.common.size_max)?;
     let mut share = default.share;
-    share.size_max = number(args, "shares-max", share.size_max)?;
+    share.common.size_max = number(args, "shares-max", share.common.size_max)?;
     let mut streams = default.streams.clone();
-    streams.set_standbys(number(args, "standbys", 0)?);
-    streams.set_delay(number(args, "streams-delay", 3_000)?);
-    Ok(Settings {
+    streams.standby_replicas.value = number(args, "standbys", 0)?;
+    streams.initial_rebalance_delay_ms.value = number(args, "streams-delay", 3_000)?;
+    Ok(GroupSettings {
         max_size: number(args, "max-size", default.max_size)?,
         initial_rebalance_delay_ms: number(args, "delay", default.initial_rebalance_delay_ms)?,
         offset_metadata_len_max: number(args, "metadata-max", default.offset_metadata_len_max)?,

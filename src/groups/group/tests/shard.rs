@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::super::machine::GroupMachine;
-use super::super::settings::Settings;
+use super::super::settings::GroupSettings;
 pub(super) use crate::coordinator::testing::BEGIN;
 use crate::coordinator::testing::{self, Ground};
 use crate::metadata::Image;
@@ -34,7 +34,7 @@ impl DerefMut for Shard {
 /// The log that a new shard starts from.
 #[derive(Default)]
 pub(crate) struct Groups {
-    pub(super) settings: Settings,
+    pub(super) settings: GroupSettings,
     pub(super) image: Arc<Image>,
     /// The number of member ids so far.
     names: Arc<AtomicU64>,
@@ -51,7 +51,7 @@ impl Ground for Groups {
 }
 
 impl Shard {
-    pub(super) fn new(settings: Settings) -> Self {
+    pub(super) fn new(settings: GroupSettings) -> Self {
         Self(testing::Shard::begin(Groups { settings, ..Groups::default() }))
     }
 }

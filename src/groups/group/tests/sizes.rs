@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::super::request::{GroupReply, GroupRequest, RequestContext};
-use super::super::settings::Settings;
+use super::super::settings::GroupSettings;
 use super::shard::{Shard, subscription};
 use crate::error::ErrorCode;
 use crate::types::Millis;
@@ -62,7 +62,7 @@ fn sync(shard: &mut Shard, member: &(i32, String), len: usize) -> ErrorCode {
 
 #[test]
 fn assignments_that_are_too_large_are_refused_and_the_group_goes_on() {
-    let settings = Settings { batch_bytes_max: 10_000, ..Settings::default() };
+    let settings = GroupSettings { batch_bytes_max: 10_000, ..GroupSettings::default() };
     let mut shard = Shard::new(settings);
     let member = join(&mut shard, "");
     let written = shard.log.len();
@@ -77,7 +77,7 @@ fn assignments_that_are_too_large_are_refused_and_the_group_goes_on() {
 
 #[test]
 fn more_offsets_than_a_batch_holds_are_refused() {
-    let settings = Settings { batch_bytes_max: 10_000, ..Settings::default() };
+    let settings = GroupSettings { batch_bytes_max: 10_000, ..GroupSettings::default() };
     let mut shard = Shard::new(settings);
     let mut commit = |partitions: i32| {
         let partition = |partition_index| OffsetCommitRequestPartition {
@@ -124,7 +124,7 @@ fn commit_one(shard: &mut Shard, partition_index: i32) {
 
 #[test]
 fn offsets_are_forgotten_as_many_at_a_time_as_a_batch_holds() {
-    let settings = Settings { batch_bytes_max: 2_000, ..Settings::default() };
+    let settings = GroupSettings { batch_bytes_max: 2_000, ..GroupSettings::default() };
     let mut shard = Shard::new(settings);
     for partition in 0..60 {
         commit_one(&mut shard, partition);

@@ -2,7 +2,7 @@
 
 use super::super::machine::GroupMachine;
 use super::super::request::{GroupReply, GroupRequest};
-use super::super::settings::Settings;
+use super::super::settings::GroupSettings;
 use crate::coordinator::machine::{Decision, Machine, Ticket};
 use crate::error::ErrorCode;
 use crate::metadata::Image;
@@ -17,7 +17,7 @@ const NOW: i64 = 1_000;
 
 fn machine() -> GroupMachine {
     let mut machine =
-        GroupMachine::new(Settings::default(), Default::default(), Box::new(|| [1; 16]));
+        GroupMachine::new(GroupSettings::default(), Default::default(), Box::new(|| [1; 16]));
     let _ = machine.loaded(&Image::default(), NOW);
     machine
 }

@@ -305,21 +305,11 @@ mod tests {
             let mut topics = TOPIC.iter().filter(|key| effect(key.name) == Effect::Full);
             topics.any(|key| topic_synonyms(key.name).iter().any(|synonym| synonym.name == name))
         };
-        // The settings of groups are read by composed names.
-        let is_limit = |name: &str| {
-            let prefixes = [
-                "group.consumer.min.",
-                "group.consumer.max.",
-                "group.share.min.",
-                "group.share.max.",
-            ];
-            prefixes.iter().any(|prefix| name.starts_with(prefix))
-        };
         let mut wrong = Vec::new();
         for key in BROKER.iter().chain(OWN) {
-            let is_read = read.contains(key.name) || by_topics(key.name) || is_limit(key.name);
+            let is_read = read.contains(key.name) || by_topics(key.name);
             match effect(key.name) {
-                Effect::Full if !is_read && !key.name.starts_with("group.streams.") => {
+                Effect::Full if !is_read => {
                     wrong.push(format!("{} has no effect: name the reason in this file", key.name));
                 }
                 // The level is read and handed on to an encoder that has none.

@@ -7,12 +7,12 @@ use super::client::{Client, change, cluster};
 use crate::group::consumer::regex::TopicFilter;
 use crate::group::machine::Group;
 use crate::group::request::{GroupRequest, RequestContext};
-use crate::group::settings::Settings;
+use crate::group::settings::GroupSettings;
 use crate::wire::messages::join_group::{JoinGroupRequest, JoinGroupRequestProtocol};
 
 #[test]
 fn a_classic_member_resolves_them_with_its_own_rights() {
-    let mut shard = Shard::new(Settings::default());
+    let mut shard = Shard::new(GroupSettings::default());
     change(&mut shard, cluster(&[("a", 1)]));
     let mut member = Client::new("m", &[]);
     member.regex = Some("a.*".into());
@@ -37,5 +37,5 @@ fn a_classic_member_resolves_them_with_its_own_rights() {
     shard.ask(GroupRequest::Join { request, context });
     let Some(Group::Consumer(group)) = shard.machine.groups.get("g") else { panic!("it is gone") };
     assert_eq!(group.members.len(), 2);
-    assert!(group.resolved["a.*"].topics.iter().eq(["a", "ab"]), "{:?}", group.resolved);
+    assert!(group.own.resolved["a.*"].topics.iter().eq(["a", "ab"]), "{:?}", group.own.resolved);
 }

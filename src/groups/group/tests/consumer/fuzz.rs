@@ -5,7 +5,7 @@ use super::super::shard::Shard;
 use super::classic::Classic;
 use super::client::{Client, ask, change, cluster};
 use super::invariants::{Seen, check, settled};
-use crate::group::settings::Settings;
+use crate::group::settings::GroupSettings;
 use crate::random::Random;
 
 const TOPICS: [&[&str]; 5] = [&["a"], &["a", "b"], &["b"], &["a", "b", "c"], &[]];
@@ -93,7 +93,7 @@ fn act_classic(dice: &mut Random, shard: &mut Shard, olds: &mut Vec<Classic>) {
 /// A history of a hundred steps with `classic` clients of the classic protocol.
 fn run(seed: u64, classic: usize) {
     let mut dice = Random::new(seed);
-    let mut shard = Shard::new(Settings::default());
+    let mut shard = Shard::new(GroupSettings::default());
     change(&mut shard, cluster(&[("a", 3), ("b", 2)]));
     let (mut clients, mut olds) = (Vec::new(), Vec::new());
     let mut seen = Seen::default();

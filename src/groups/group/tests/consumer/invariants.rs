@@ -6,10 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::super::replies::recorded;
 use super::super::shard::Shard;
 use super::client::Client;
-use crate::group::consumer::group::{ConsumerGroup, State};
 use crate::group::consumer::member::{Owned, partitions};
+use crate::group::consumer::protocol::ConsumerGroup;
 use crate::group::machine::Group;
 use crate::group::modern::assign::Target;
+use crate::group::modern::group::State;
 use crate::group::modern::member::{LEFT_FOR_A_WHILE, MemberState};
 use crate::metadata::Image;
 use crate::types::{PartitionId, TopicId};
@@ -78,8 +79,8 @@ fn epochs(group: &ConsumerGroup, seen: &Seen) {
         }
         // A static member that has left temporarily has revoked its partitions at once.
         match current.state {
-            MemberState::UnrevokedPartitions if current.epoch == LEFT_FOR_A_WHILE => {}
-            MemberState::UnrevokedPartitions => assert!(!current.revoking.is_empty(), "{id}"),
+            MemberState::Unrevoked if current.epoch == LEFT_FOR_A_WHILE => {}
+            MemberState::Unrevoked => assert!(!current.revoking.is_empty(), "{id}"),
             _ => assert!(current.revoking.is_empty(), "{id} is to give up {:?}", current.revoking),
         }
     }
@@ -110,8 +111,8 @@ fn flat(target: &Target) -> impl Iterator<Item = (TopicId, PartitionId)> {
 fn legal_target(group: &ConsumerGroup, image: &Image) {
     let mut given = BTreeSet::new();
     for (id, member) in &group.members {
-        let said = &member.subscription;
-        let matched = group.resolved.get(&said.regex).into_iter().flat_map(|r| &r.topics);
+        let said = &member.profile;
+        let matched = group.own.resolved.get(&said.regex).into_iter().flat_map(|r| &r.topics);
         let topics: BTreeSet<TopicId> =
             said.topics.iter().chain(matched).filter_map(|name| image.topics.id(name)).collect();
         for partition in group.target(id).into_iter().flat_map(flat) {

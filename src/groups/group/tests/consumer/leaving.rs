@@ -3,13 +3,13 @@
 use super::super::shard::Shard;
 use super::client::{Client, change, cluster};
 use crate::group::machine::Group;
-use crate::group::settings::Settings;
+use crate::group::settings::GroupSettings;
 
 fn group(members: usize) -> (Shard, Vec<Client>) {
-    group_with(members, Settings::default())
+    group_with(members, GroupSettings::default())
 }
 
-fn group_with(members: usize, settings: Settings) -> (Shard, Vec<Client>) {
+fn group_with(members: usize, settings: GroupSettings) -> (Shard, Vec<Client>) {
     let mut shard = Shard::new(settings);
     change(&mut shard, cluster(&[("a", 120)]));
     let mut clients: Vec<_> =
@@ -69,7 +69,7 @@ fn who_comes_back_alone_does_not_wait() {
 
 #[test]
 fn a_static_member_that_is_away_keeps_its_partitions_as_long_as_its_session() {
-    let mut shard = Shard::new(Settings::default());
+    let mut shard = Shard::new(GroupSettings::default());
     change(&mut shard, cluster(&[("a", 4)]));
     let mut one = Client { instance_id: Some("i".into()), ..Client::new("m1", &["a"]) };
     let mut two = Client::new("m2", &["a"]);
@@ -102,8 +102,8 @@ fn large_groups_do_not_wait() {
 fn a_clock_that_is_set_back_keeps_no_group_waiting() {
     // One group waits for more members to leave, the other for its own assignment interval.
     for is_assignment_interval_own in [false, true] {
-        let mut settings = Settings::default();
-        settings.consumer.is_assignment_interval_own = is_assignment_interval_own;
+        let mut settings = GroupSettings::default();
+        settings.consumer.common.assignment_interval_ms.is_own = is_assignment_interval_own;
         let (mut shard, mut clients) = group_with(3, settings);
         leave(&mut shard, &mut clients);
         shard.advance(-3_600_000);

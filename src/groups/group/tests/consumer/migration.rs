@@ -7,7 +7,7 @@ use super::client::{Client, change, cluster};
 use crate::error::ErrorCode;
 use crate::group::machine::Group;
 use crate::group::request::{GroupReply, GroupRequest, RequestContext};
-use crate::group::settings::{MigrationPolicy, Settings};
+use crate::group::settings::{GroupSettings, MigrationPolicy};
 use crate::wire::messages::heartbeat::HeartbeatRequest;
 use crate::wire::messages::join_group::{
     JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse,
@@ -120,7 +120,7 @@ fn kind(shard: &Shard) -> &'static str {
 
 #[test]
 fn a_group_goes_up_and_comes_down() {
-    let mut shard = Shard::new(Settings::default());
+    let mut shard = Shard::new(GroupSettings::default());
     change(&mut shard, cluster(&[("a", 4)]));
     assert_eq!(join(&mut shard, ""), None, "it waits for others");
     let first = joined(shard.advance(3_000)).unwrap();
@@ -161,7 +161,7 @@ fn a_group_goes_up_and_comes_down() {
 
 #[test]
 fn a_partition_that_two_classic_members_have_is_given_to_one() {
-    let mut shard = Shard::new(Settings::default());
+    let mut shard = Shard::new(GroupSettings::default());
     change(&mut shard, cluster(&[("a", 4)]));
     assert_eq!((join(&mut shard, ""), join(&mut shard, "")), (None, None), "they wait for others");
     let mut joined = shard.advance(6_000).into_iter().filter_map(|(_, reply)| match reply {
@@ -183,7 +183,7 @@ fn a_partition_that_two_classic_members_have_is_given_to_one() {
 
 #[test]
 fn a_static_member_that_is_replaced_is_called_no_more() {
-    let mut shard = Shard::new(Settings::default());
+    let mut shard = Shard::new(GroupSettings::default());
     change(&mut shard, cluster(&[("a", 4)]));
     assert_eq!(join_as(&mut shard, "", Some("i")), None, "it waits for others");
     let first = joined(shard.advance(3_000)).unwrap();
@@ -199,8 +199,8 @@ fn a_static_member_that_is_replaced_is_called_no_more() {
 
 #[test]
 fn a_static_member_changes_the_protocol_of_a_full_group() {
-    let mut settings = Settings::default();
-    settings.consumer.size_max = 1;
+    let mut settings = GroupSettings::default();
+    settings.consumer.common.size_max = 1;
     let mut shard = Shard::new(settings);
     change(&mut shard, cluster(&[("a", 4)]));
     assert_eq!(join_as(&mut shard, "", Some("i")), None, "it waits for others");
@@ -214,7 +214,7 @@ fn a_static_member_changes_the_protocol_of_a_full_group() {
 
 #[test]
 fn no_classic_member_joins_a_consumer_group_if_migration_is_disabled() {
-    let mut settings = Settings::default();
+    let mut settings = GroupSettings::default();
     settings.consumer.migration = MigrationPolicy { may_upgrade: false, may_downgrade: false };
     let mut shard = Shard::new(settings);
     change(&mut shard, cluster(&[("a", 4)]));
@@ -225,7 +225,7 @@ fn no_classic_member_joins_a_consumer_group_if_migration_is_disabled() {
 
 #[test]
 fn a_classic_member_must_speak_the_consumer_protocol() {
-    let mut shard = Shard::new(Settings::default());
+    let mut shard = Shard::new(GroupSettings::default());
     change(&mut shard, cluster(&[("a", 4)]));
     assert!(Client::new("new", &["a"]).beat("g", &mut shard));
     let refused = join_with(&mut shard, "", None, Bytes::from_static(b"?")).unwrap();
@@ -234,9 +234,9 @@ fn a_classic_member_must_speak_the_consumer_protocol() {
 
 #[test]
 fn a_classic_member_goes_on_until_there_can_be_a_new_assignment() {
-    let mut settings = Settings::default();
-    settings.consumer.is_assignment_interval_own = true;
-    settings.consumer.assignment_interval_ms = 5_000;
+    let mut settings = GroupSettings::default();
+    settings.consumer.common.assignment_interval_ms.is_own = true;
+    settings.consumer.common.assignment_interval_ms.value = 5_000;
     let mut shard = Shard::new(settings);
     change(&mut shard, cluster(&[("a", 4)]));
     assert!(Client::new("new", &["a"]).beat("g", &mut shard));

@@ -5,7 +5,7 @@ use super::super::shard::Shard;
 use super::client::{Client, change, cluster};
 use crate::group::machine::Group;
 use crate::group::request::GroupRequest;
-use crate::group::settings::Settings;
+use crate::group::settings::GroupSettings;
 use crate::wire::messages::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -32,10 +32,10 @@ fn has_offsets(shard: &Shard) -> bool {
 /// A consumer of a quiet topic has nothing to commit for long. Its group must not lose its place when it restarts.
 #[test]
 fn offsets_stay_until_the_group_has_been_empty_for_long() {
-    let settings = Settings {
+    let settings = GroupSettings {
         offsets_retention_ms: 60_000,
         retention_check_interval_ms: 10_000,
-        ..Settings::default()
+        ..GroupSettings::default()
     };
     let mut shard = Shard::new(settings);
     change(&mut shard, cluster(&[("a", 1)]));
@@ -61,7 +61,7 @@ fn offsets_stay_until_the_group_has_been_empty_for_long() {
 /// makes it a consumer group, and the deletions of what was there before.
 #[test]
 fn a_compacted_log_that_begins_with_the_offsets_of_a_group_can_be_loaded() {
-    let mut shard = Shard::new(Settings::default());
+    let mut shard = Shard::new(GroupSettings::default());
     change(&mut shard, cluster(&[("a", 1)]));
     commit(&Client { epoch: -1, ..Client::default() }, &mut shard);
     assert!(has_offsets(&shard));

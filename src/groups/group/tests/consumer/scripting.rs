@@ -10,10 +10,11 @@ use bytes::Bytes;
 use goldenscript::ArgumentConsumer;
 
 use super::super::replies::code;
+use super::super::replies::show_state;
 use super::super::shard::{BEGIN, full_name, short_name};
 use super::super::share::scripting as share;
 use crate::group::consumer::heartbeat::ConsumerHeartbeat;
-use crate::group::modern::member::MemberState;
+use crate::group::kind::GroupKind;
 use crate::group::request::{GroupRequest, RequestContext};
 use crate::metadata::Image;
 use crate::metadata::topics::{PartitionRegistration, TopicImage};
@@ -307,10 +308,10 @@ fn show_current(value: &ConsumerGroupCurrentMemberAssignmentValue) -> String {
         topics => format!(" revoking={}", owned(topics)),
     };
     format!(
-        " {} after {} {:?} has={}{revoking}",
+        " {} after {} {} has={}{revoking}",
         value.member_epoch,
         value.previous_member_epoch,
-        MemberState::from_code(value.state),
+        show_state(value.state, GroupKind::Consumer),
         owned(&value.assigned_partitions),
     )
 }

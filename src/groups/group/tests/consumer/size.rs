@@ -3,7 +3,7 @@
 use super::super::shard::Shard;
 use super::client::{Client, change, cluster};
 use crate::group::machine::Group;
-use crate::group::settings::Settings;
+use crate::group::settings::GroupSettings;
 use crate::types::Millis;
 
 /// Sends all heartbeats that are due until all members are settled. Returns the time it takes.
@@ -36,7 +36,7 @@ fn is_settled(shard: &Shard) -> bool {
 
 #[test]
 fn a_thousand_members_settle_within_a_second_and_miss_one_within_half_a_second() {
-    let mut shard = Shard::new(Settings::default());
+    let mut shard = Shard::new(GroupSettings::default());
     change(&mut shard, cluster(&[("a", 2_000)]));
     let mut clients: Vec<Client> =
         (0..1_000).map(|at| Client::new(&format!("m{at}"), &["a"])).collect();

@@ -10,8 +10,8 @@ use super::super::shard::Shard;
 use super::keeper::{Answer, Keeper, Partition};
 use crate::group::machine::Group;
 use crate::group::request::{GroupReply, GroupRequest, RequestContext};
-use crate::group::settings::Settings;
-use crate::group::share::group::ShareGroup;
+use crate::group::settings::GroupSettings;
+use crate::group::share::protocol::ShareGroup;
 use crate::group::share::request::{ShareHeartbeat, ShareReply, ShareRequest};
 use crate::metadata::Image;
 use crate::metadata::topics::{PartitionRegistration, TopicImage};
@@ -219,7 +219,7 @@ impl World {
     fn held(&self) -> BTreeMap<Partition, usize> {
         let mut held = BTreeMap::new();
         let members = self.group().into_iter().flat_map(|group| group.members.values());
-        for (topic, ids) in members.flat_map(|member| &member.assigned) {
+        for (topic, ids) in members.flat_map(|member| &member.current.assigned) {
             ids.iter().for_each(|id| *held.entry((*topic, *id)).or_default() += 1);
         }
         held
@@ -228,7 +228,7 @@ impl World {
     /// The partitions that members have, and whose state the group takes for begun. A new topic may have the id of a
     /// deleted one here, so members may have partitions that are gone.
     fn used(&self) -> BTreeSet<Partition> {
-        let begun = self.group().map(|group| &group.states.initialized);
+        let begun = self.group().map(|group| &group.own.states.initialized);
         let has_state = |(topic, id): &Partition| {
             let topic = begun.and_then(|begun| begun.get(topic));
             topic.is_some_and(|topic| topic.partitions.contains(id))
@@ -246,7 +246,7 @@ impl World {
         assert!(epochs.0 >= self.epochs.0 && epochs.1 >= self.epochs.1, "{epochs:?}");
         assert!(epochs.1 <= epochs.0, "an assignment for an epoch to come");
         for member in group.members.values() {
-            assert!(member.epoch <= epochs.1, "{} is ahead", member.id);
+            assert!(member.current.epoch <= epochs.1, "{} is ahead", member.id);
         }
         self.epochs = epochs;
     }
@@ -258,11 +258,11 @@ impl World {
         let held = self.held();
         for client in &self.clients {
             let member = &group.members[client.id.as_str()];
-            let known = member.assigned.iter();
+            let known = member.current.assigned.iter();
             let known = known.flat_map(|(topic, ids)| ids.iter().map(|id| (*topic, *id)));
             assert_eq!(client.assigned, known.collect(), "{}", client.id);
         }
-        for topic in group.topics.keys().filter_map(|name| image.topics.by_name(name)) {
+        for topic in group.own.topics.keys().filter_map(|name| image.topics.by_name(name)) {
             for (id, _) in topic.partitions.iter() {
                 assert!(held.contains_key(&(topic.id, id)), "nobody has {}-{id}", topic.name);
                 let has_state = self.keeper.states.contains_key(&(topic.id, id));
@@ -274,7 +274,7 @@ impl World {
 
 fn run(seed: u64) {
     let mut dice = Random::new(seed);
-    let shard = Shard::new(Settings::default());
+    let shard = Shard::new(GroupSettings::default());
     let keeper = Keeper::default();
     let mut world = World { shard, clients: Vec::new(), keeper, epochs: (0, 0) };
     change(&mut world.shard, cluster(&[("a", 3), ("b", 2)]));

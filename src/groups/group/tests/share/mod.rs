@@ -10,8 +10,8 @@ use super::consumer::client::{change, cluster};
 use super::replies::recorded;
 use super::shard::Shard;
 use crate::group::machine::Group;
-use crate::group::settings::Settings;
-use crate::group::share::group::ShareGroup;
+use crate::group::settings::GroupSettings;
+use crate::group::share::protocol::ShareGroup;
 use crate::group::share::request::{ShareReply, ShareRequest};
 use crate::group::share::states::TopicState;
 use crate::types::OFFSETS_TOPIC;
@@ -24,17 +24,17 @@ use crate::wire::messages::alter_share_group_offsets::{
 /// refuses to delete their state, and then the group could not be deleted.
 #[test]
 fn topics_deleted_without_a_shard_are_forgotten() {
-    let mut shard = Shard::new(Settings::default());
+    let mut shard = Shard::new(GroupSettings::default());
     let image = cluster(&[("a", 1), ("b", 1)]);
     let mut group = ShareGroup::new("s".into());
     let state = |id, name: &str| (id, TopicState { name: name.into(), partitions: [0].into() });
     let known = ["a", "b"].map(|name| state(image.topics.id(name).expect("it is there"), name));
-    group.states.initialized = known.into();
+    group.own.states.initialized = known.into();
     let mut records = Vec::new();
     group.write_states(&mut records);
     records.into_iter().for_each(|record| shard.put(record));
     let topics = |shard: &Shard| match shard.machine.groups.get("s") {
-        Some(Group::Share(group)) => group.states.initialized.len(),
+        Some(Group::Share(group)) => group.own.states.initialized.len(),
         _ => panic!("the group is lost"),
     };
 
@@ -63,7 +63,7 @@ fn alter(shard: &mut Shard) -> Option<ShareReply> {
 /// A group that has lost its topics still has records. Without tombstones the next shard would have it again.
 #[test]
 fn a_group_without_topics_does_not_vanish() {
-    let mut shard = Shard::new(Settings::default());
+    let mut shard = Shard::new(GroupSettings::default());
     for image in [cluster(&[("a", 1)]), cluster(&[])] {
         change(&mut shard, image);
         alter(&mut shard);

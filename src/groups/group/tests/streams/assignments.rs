@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::group::streams::assign::{Spec, SpecMember, assign};
 use crate::group::streams::configure::Configured;
-use crate::group::streams::tasks::{Held, TaskId, Tasks};
+use crate::group::streams::tasks::{AssignedTasks, TaskId, Tasks};
 use crate::random::Random;
 
 type Subtopologies = BTreeMap<Arc<str>, Configured>;
@@ -20,8 +20,13 @@ fn subtopologies(tasks: &[i32]) -> Subtopologies {
 }
 
 /// Assigns tasks to the members of these processes, who have had `before`.
-fn run(processes: &[&str], before: &[Held], all: &Subtopologies, standbys: usize) -> Vec<Tasks> {
-    let (nothing, nowhere) = (Held::default(), BTreeMap::new());
+fn run(
+    processes: &[&str],
+    before: &[AssignedTasks],
+    all: &Subtopologies,
+    standbys: usize,
+) -> Vec<Tasks> {
+    let (nothing, nowhere) = (AssignedTasks::default(), BTreeMap::new());
     let members = processes.iter().enumerate().map(|(at, process_id)| SpecMember {
         process_id,
         current: before.get(at).unwrap_or(&nothing),
@@ -30,9 +35,9 @@ fn run(processes: &[&str], before: &[Held], all: &Subtopologies, standbys: usize
     assign(&Spec { members: members.collect(), subtopologies: all, standbys })
 }
 
-fn held(tasks: &Tasks) -> Held {
+fn held(tasks: &Tasks) -> AssignedTasks {
     let active = tasks.active.iter().map(|task| (task.clone(), 1)).collect();
-    Held { active, standby: tasks.standby.clone(), ..Held::default() }
+    AssignedTasks { active, standby: tasks.standby.clone(), ..AssignedTasks::default() }
 }
 
 fn shown(tasks: &BTreeSet<TaskId>) -> String {
@@ -50,7 +55,7 @@ fn tasks_are_spread_over_processes_and_members() {
 #[test]
 fn a_new_member_takes_only_its_share() {
     let all = subtopologies(&[6]);
-    let before: Vec<Held> = run(&["p", "q"], &[], &all, 0).iter().map(held).collect();
+    let before: Vec<AssignedTasks> = run(&["p", "q"], &[], &all, 0).iter().map(held).collect();
     let after = run(&["p", "q", "r"], &before, &all, 0);
     for (before, after) in before.iter().zip(&after) {
         assert!(after.active.iter().all(|task| before.active.contains_key(task)));
@@ -62,7 +67,7 @@ fn a_new_member_takes_only_its_share() {
 #[test]
 fn a_copy_takes_over_when_its_task_loses_its_member() {
     let all = subtopologies(&[3]);
-    let before: Vec<Held> = run(&["p", "q", "r"], &[], &all, 1).iter().map(held).collect();
+    let before: Vec<AssignedTasks> = run(&["p", "q", "r"], &[], &all, 1).iter().map(held).collect();
     let orphan = before[0].active.keys().next().unwrap();
     let heir = before.iter().position(|held| held.standby.contains(orphan)).unwrap();
     let after = run(&["q", "r"], &before[1..], &all, 1);
@@ -73,7 +78,7 @@ fn a_copy_takes_over_when_its_task_loses_its_member() {
 fn random_groups_are_assigned_completely_and_evenly() {
     const PROCESSES: [&str; 4] = ["p", "q", "r", "s"];
     let mut dice = Random::new(7);
-    let mut before: Vec<Held> = Vec::new();
+    let mut before: Vec<AssignedTasks> = Vec::new();
     for round in 0..300 {
         let sizes: Vec<i32> = (0..1 + dice.below(4)).map(|_| 1 + dice.below(9) as i32).collect();
         let all = subtopologies(&sizes);

@@ -8,8 +8,9 @@ use super::super::replies::recorded;
 use super::super::shard::Shard;
 use super::client::{Instance, ask};
 use crate::group::machine::Group;
-use crate::group::settings::Settings;
-use crate::group::streams::group::{State, StreamsGroup};
+use crate::group::modern::group::State;
+use crate::group::settings::GroupSettings;
+use crate::group::streams::protocol::StreamsGroup;
 use crate::random::Random;
 
 pub(super) const READY: [(&str, i32); 6] =
@@ -81,8 +82,8 @@ fn check(shard: &Shard, seen: &mut (i32, i32)) {
     if group.state() == State::Stable {
         for (id, member) in &group.members {
             let target = group.target(id).cloned().unwrap_or_default();
-            assert!(member.current.held.active.keys().eq(&target.active), "{id}");
-            assert_eq!(member.current.held.standby, target.standby, "{id}");
+            assert!(member.current.assigned.active.keys().eq(&target.active), "{id}");
+            assert_eq!(member.current.assigned.standby, target.standby, "{id}");
         }
     }
 }
@@ -93,11 +94,11 @@ fn owners(group: &StreamsGroup) {
     let mut places: BTreeMap<_, &str> = BTreeMap::new();
     for (id, member) in &group.members {
         let current = &member.current;
-        for task in current.active() {
-            assert!(active.insert(task), "{task} has two owners");
-            assert_eq!(group.owner(task).map(|owner| &owner.id), Some(id), "{task}");
+        for task in current.exclusive() {
+            assert!(active.insert(task.clone()), "{task} has two owners");
+            assert_eq!(group.owner(&task).map(|owner| &owner.id), Some(id), "{task}");
         }
-        let held = [&current.held, &current.revoking];
+        let held = [&current.assigned, &current.revoking];
         let copies = held.iter().flat_map(|held| held.standby.iter().chain(&held.warmup));
         for task in copies.chain(held.iter().flat_map(|held| held.active.keys())) {
             let other = places.insert((&member.profile.process_id, task), id);
@@ -108,8 +109,8 @@ fn owners(group: &StreamsGroup) {
 
 fn run(seed: u64) {
     let mut dice = Random::new(seed);
-    let mut settings = Settings::default();
-    settings.streams.set_standbys(dice.below(3));
+    let mut settings = GroupSettings::default();
+    settings.streams.standby_replicas.value = dice.below(3) as i32;
     let mut shard = Shard::new(settings);
     change(&mut shard, cluster(&READY));
     let (mut instances, mut seen) = (Vec::new(), (0, 0));
@@ -127,11 +128,11 @@ fn run(seed: u64) {
     }
     let Some(Group::Streams(group)) = shard.machine.groups.get("g") else { return };
     assert!(matches!(group.state(), State::Stable | State::Empty), "{group:#?}");
-    let held = group.members.values().flat_map(|member| member.current.held.active.keys());
+    let held = group.members.values().flat_map(|member| member.current.assigned.active.keys());
     let tasks = if group.members.is_empty() { 0 } else { 2 + 4 + 3 };
     assert_eq!(held.count(), tasks);
     for instance in instances.iter().filter(|instance| instance.epoch > 0) {
-        let held = &group.members[instance.id.as_str()].current.held;
+        let held = &group.members[instance.id.as_str()].current.assigned;
         assert!(held.is(&instance.known()), "{} does not know its tasks", instance.id);
     }
 }

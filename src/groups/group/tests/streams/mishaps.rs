@@ -7,12 +7,11 @@ use super::fuzz::READY;
 use super::scripting::topology;
 use crate::error::ErrorCode;
 use crate::group::machine::Group;
+use crate::group::modern::member::MemberState;
 use crate::group::request::{GroupReply, GroupRequest};
-use crate::group::settings::Settings;
-use crate::group::streams::group::StreamsGroup;
-use crate::group::streams::member::MemberState;
+use crate::group::settings::GroupSettings;
+use crate::group::streams::protocol::StreamsGroup;
 use crate::partition::append::Voucher;
-use crate::types::Millis;
 use crate::wire::messages::streams_group_heartbeat::CopartitionGroup;
 use crate::wire::messages::txn_offset_commit::{
     TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
@@ -22,9 +21,9 @@ fn shard() -> Shard {
     shard_with_delay(0)
 }
 
-fn shard_with_delay(delay_ms: Millis) -> Shard {
-    let mut settings = Settings::default();
-    settings.streams.set_delay(delay_ms);
+fn shard_with_delay(delay_ms: i32) -> Shard {
+    let mut settings = GroupSettings::default();
+    settings.streams.initial_rebalance_delay_ms.value = delay_ms;
     let mut shard = Shard::new(settings);
     change(&mut shard, cluster(&READY));
     shard
@@ -44,7 +43,7 @@ fn two(shard: &mut Shard, mut first: Instance) -> [Instance; 2] {
     shard.advance(2_000);
     assert!(second.beat(shard) && first.beat(shard));
     let state = group(shard).members[first.id.as_str()].current.state;
-    assert_eq!(state, MemberState::UnrevokedTasks);
+    assert_eq!(state, MemberState::Unrevoked);
     [first, second]
 }
 
@@ -106,7 +105,7 @@ fn an_application_with_new_code_goes_on_if_no_member_runs_the_old_one() {
     let tasks: Vec<usize> = tasks.iter().map(|ids| ids.partitions.len()).collect();
     assert_eq!(tasks, [4, 3]);
     shard.reload();
-    assert_eq!(group(&shard).topology.as_ref().map(|known| known.subtopologies.len()), Some(2));
+    assert_eq!(group(&shard).own.topology.as_ref().map(|known| known.subtopologies.len()), Some(2));
 }
 
 #[test]
@@ -161,7 +160,8 @@ fn producers_of_all_versions_learn_that_a_member_has_lost_a_task() {
 
 #[test]
 fn a_topology_that_no_record_can_hold_is_refused() {
-    let mut shard = Shard::new(Settings { batch_bytes_max: 10_000, ..Settings::default() });
+    let mut shard =
+        Shard::new(GroupSettings { batch_bytes_max: 10_000, ..GroupSettings::default() });
     change(&mut shard, cluster(&READY));
     let mut request = Instance::new("m1", "p1").heartbeat();
     let together = CopartitionGroup { source_topics: vec![0; 6_000], ..Default::default() };

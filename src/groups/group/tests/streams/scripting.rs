@@ -9,10 +9,11 @@ use std::error::Error;
 use goldenscript::ArgumentConsumer;
 
 use super::super::replies::code;
+use super::super::replies::show_state;
 use super::super::shard::BEGIN;
+use crate::group::kind::GroupKind;
 use crate::group::request::{GroupRequest, RequestContext};
 use crate::group::streams::heartbeat::{StreamsAnswer, StreamsHeartbeat};
-use crate::group::streams::member::MemberState;
 use crate::wire::messages::streams_group_describe as describe;
 use crate::wire::messages::streams_group_heartbeat::{
     CopartitionGroup, Endpoint, KeyValue, StreamsGroupHeartbeatRequest, Subtopology, TaskIds,
@@ -314,10 +315,10 @@ fn show_current(value: &StreamsGroupCurrentMemberAssignmentValue) -> String {
     };
     [
         format!(
-            " {} after {} {:?}",
+            " {} after {} {}",
             value.member_epoch,
             value.previous_member_epoch,
-            MemberState::from_code(value.state)
+            show_state(value.state, GroupKind::Streams)
         ),
         active(&value.active_tasks, "active"),
         copies(&value.standby_tasks, "standby"),
