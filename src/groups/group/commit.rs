@@ -6,11 +6,8 @@
 
 use crate::coordinator::machine::Ticket;
 use crate::error::ErrorCode;
-use crate::types::{Offset, PartitionId};
-use crate::wire::messages::offset_commit::{
-    OffsetCommitRequest, OffsetCommitResponse, OffsetCommitResponsePartition,
-    OffsetCommitResponseTopic,
-};
+use crate::types::{Millis, Offset, TopicId};
+use crate::wire::messages::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
 use crate::wire::messages::offset_delete::{
     OffsetDeleteRequest, OffsetDeleteResponse, OffsetDeleteResponsePartition,
     OffsetDeleteResponseTopic,
@@ -21,13 +18,14 @@ use crate::wire::messages::offset_fetch::{
 };
 
 use super::classic::State;
+use super::commit_messages::{CommitRequest, CommitResponse, SentOffset};
+use super::kind::GroupKind;
 use super::machine::{Group, GroupMachine};
 use super::modern::offsets::{Committer, check_commit, check_fetch};
 use super::offsets::Committed;
 use super::records;
-use super::request::{GroupReply, commit_refused};
+use super::request::GroupReply;
 use super::step::Step;
-use crate::types::TopicId;
 
 impl GroupMachine {
     /// Commits offsets. If the group does not exist, it is created, unless the request names a member of it.
@@ -39,8 +37,8 @@ impl GroupMachine {
         step: &mut Step,
     ) {
         let response = match self.check_commit(request, version) {
-            Ok(()) => self.write_offsets(request, step),
-            Err(code) => commit_refused(request, code),
+            Ok(()) => self.commit_checked(request, step),
+            Err(code) => request.refused(code),
         };
         step.reply(ticket, GroupReply::CommitOffsets(response));
     }
@@ -56,20 +54,14 @@ impl GroupMachine {
                 request.group_instance_id.as_deref(),
                 generation,
             ),
-            Some(Group::Share(_)) => Err(ErrorCode::GroupIdNotFound),
-            Some(group @ (Group::Consumer(_) | Group::Streams(_))) => {
+            Some(group) => {
                 let by = Committer {
                     member_id: &request.member_id,
                     instance_id: request.group_instance_id.as_deref(),
                     epoch: generation,
                     version: Some(version),
                 };
-                let partitions = request.topics.iter().flat_map(|topic| {
-                    let id = self.id_of(&topic.name, topic.topic_id);
-                    let read = move |index| (topic.name.as_str(), id, index);
-                    topic.partitions.iter().map(move |partition| read(partition.partition_index))
-                });
-                group.modern().map_or(Ok(()), |group| check_commit(group, by, partitions))
+                self.check_modern_commit(group, by, request)
             }
             None if generation < 0 => Ok(()),
             // Clients since KIP-848 know this error. Earlier ones rejoin after the other.
@@ -78,13 +70,23 @@ impl GroupMachine {
         }
     }
 
-    /// The id of a topic, whether or not the request has it.
-    pub(super) fn id_of(&self, topic: &str, sent: TopicId) -> TopicId {
-        let known = Some(sent).filter(|id| !id.is_zero());
-        known.or_else(|| self.image.topics.id(topic)).unwrap_or_default()
+    /// Checks a commit to a group whose coordinator assigns. Share groups have no such offsets.
+    pub(super) fn check_modern_commit(
+        &self,
+        group: &Group,
+        by: Committer<'_>,
+        request: &impl CommitRequest,
+    ) -> Result<(), ErrorCode> {
+        let group = group.modern().filter(|group| group.kind() != GroupKind::Share);
+        let partitions = request.offsets().map(|sent| {
+            let id = Some(sent.topic_id).filter(|id| !id.is_zero());
+            let id = id.or_else(|| self.image.topics.id(sent.topic)).unwrap_or_default();
+            (sent.topic, id, sent.partition)
+        });
+        check_commit(group.ok_or(ErrorCode::GroupIdNotFound)?, by, partitions)
     }
 
-    fn write_offsets(
+    fn commit_checked(
         &self,
         request: &OffsetCommitRequest,
         step: &mut Step,
@@ -98,35 +100,7 @@ impl GroupMachine {
         let retention_ms = request.retention_time_ms;
         // In versions 2 to 4 the client can set the retention. Since KIP-211 the broker decides.
         let expire_timestamp = (retention_ms != -1).then(|| step.now.saturating_add(retention_ms));
-        let mut response = OffsetCommitResponse::default();
-        for topic in &request.topics {
-            let mut answered = OffsetCommitResponseTopic {
-                name: topic.name.clone(),
-                topic_id: topic.topic_id,
-                ..OffsetCommitResponseTopic::default()
-            };
-            for partition in &topic.partitions {
-                let committed = Committed {
-                    expire_timestamp,
-                    topic_id: topic.topic_id,
-                    ..Committed::now(
-                        partition.committed_offset,
-                        partition.committed_leader_epoch,
-                        partition.committed_metadata.as_deref(),
-                        step.now,
-                    )
-                };
-                let index = partition.partition_index;
-                let code = write_offset(&request.group_id, &topic.name, index, &committed, step);
-                answered.partitions.push(OffsetCommitResponsePartition {
-                    partition_index: partition.partition_index,
-                    error_code: code.code(),
-                    ..OffsetCommitResponsePartition::default()
-                });
-            }
-            response.topics.push(answered);
-        }
-        response
+        write_offsets(&request.group_id, request, expire_timestamp, step)
     }
 
     /// Whether the group can have offsets, or the reason why this member may not fetch them.
@@ -159,7 +133,7 @@ impl GroupMachine {
                 return response;
             }
         };
-        let tell = |topic: &str, topic_id: TopicId, partition: i32| {
+        let answer = |topic: &str, topic_id: TopicId, partition: i32| {
             // A consumer in a transactional pipeline retries until the transaction has ended (KIP-447).
             if require_stable && self.offsets.is_unstable(&request.group_id, topic, partition) {
                 return partition_response(partition, None, ErrorCode::UnstableOffsetCommit);
@@ -178,7 +152,7 @@ impl GroupMachine {
                     name: topic.name.clone(),
                     topic_id: topic.topic_id,
                     partitions: asked
-                        .map(|partition| tell(&topic.name, topic.topic_id, *partition))
+                        .map(|partition| answer(&topic.name, topic.topic_id, *partition))
                         .collect(),
                     ..OffsetFetchResponseTopics::default()
                 });
@@ -189,7 +163,7 @@ impl GroupMachine {
                     name: topic.as_ref().into(),
                     partitions: partitions
                         .keys()
-                        .map(|partition| tell(topic, TopicId::ZERO, *partition))
+                        .map(|partition| answer(topic, TopicId::ZERO, *partition))
                         .collect(),
                     ..OffsetFetchResponseTopics::default()
                 });
@@ -265,11 +239,29 @@ impl GroupMachine {
     }
 }
 
-/// Writes the record of an offset, unless its metadata is too long.
-pub(super) fn write_offset(
+/// Writes the records of all offsets of a request.
+pub(super) fn write_offsets<R: CommitRequest>(
     group_id: &str,
-    topic: &str,
-    partition: PartitionId,
+    request: &R,
+    expire_timestamp: Option<Millis>,
+    step: &mut Step,
+) -> R::Response {
+    let mut response = request.refused(ErrorCode::None);
+    for (sent, code) in request.offsets().zip(response.codes()) {
+        let committed = Committed {
+            expire_timestamp,
+            topic_id: sent.topic_id,
+            ..Committed::now(sent.offset, sent.leader_epoch, sent.metadata, step.now)
+        };
+        *code = write_offset(group_id, sent, &committed, step).code();
+    }
+    response
+}
+
+/// Writes the record of an offset, unless its metadata is too long.
+fn write_offset(
+    group_id: &str,
+    sent: SentOffset<'_>,
     committed: &Committed,
     step: &mut Step,
 ) -> ErrorCode {
@@ -280,7 +272,7 @@ pub(super) fn write_offset(
         return ErrorCode::OffsetMetadataTooLarge;
     }
     step.metrics.commits.add(1);
-    step.record(records::offset(group_id, topic, partition, committed));
+    step.record(records::offset(group_id, sent.topic, sent.partition, committed));
     ErrorCode::None
 }
 

@@ -51,6 +51,8 @@
 pub(crate) mod classic;
 // OffsetCommit, OffsetFetch and OffsetDelete.
 mod commit;
+// The common form of OffsetCommit and TxnOffsetCommit.
+pub mod commit_messages;
 // Consumer groups (KIP-848).
 pub mod consumer;
 // The number of members on this node.

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use super::commit_messages::{CommitRequest, SentOffset};
 use super::consumer::heartbeat::ConsumerHeartbeat;
 use super::consumer::regex::TopicFilter;
 use super::describe::Filters;
@@ -23,18 +24,12 @@ use crate::wire::messages::leave_group::{
     LeaveGroupRequest, LeaveGroupResponse, MemberIdentity, MemberResponse,
 };
 use crate::wire::messages::list_groups::ListGroupsResponse;
-use crate::wire::messages::offset_commit::{
-    OffsetCommitRequest, OffsetCommitRequestTopic, OffsetCommitResponse,
-    OffsetCommitResponsePartition, OffsetCommitResponseTopic,
-};
+use crate::wire::messages::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
 use crate::wire::messages::offset_delete::{OffsetDeleteRequest, OffsetDeleteResponse};
 use crate::wire::messages::offset_fetch::{OffsetFetchRequestGroup, OffsetFetchResponseGroup};
 use crate::wire::messages::streams_group_describe::DescribedGroup as DescribedStreamsGroup;
 use crate::wire::messages::sync_group::{SyncGroupRequest, SyncGroupResponse};
-use crate::wire::messages::txn_offset_commit::{
-    TxnOffsetCommitRequest, TxnOffsetCommitRequestTopic, TxnOffsetCommitResponse,
-    TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
-};
+use crate::wire::messages::txn_offset_commit::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 
 /// The client and the version of a JoinGroup request.
 #[derive(Clone, Debug, Default)]
@@ -182,29 +177,9 @@ impl GroupRequest {
     /// The minimal size of the records that the request writes, for requests that can exceed a batch. Those are refused
     /// before they change anything.
     pub(super) fn written_bytes(&self) -> usize {
-        const OFFSET_BYTES_MIN: usize = 41;
-        let offset = |group: &str, topic: &str, metadata: Option<&str>| {
-            OFFSET_BYTES_MIN + group.len() + topic.len() + metadata.map_or(0, str::len)
-        };
         match self {
-            Self::CommitOffsets { request, .. } => {
-                let of = |topic: &OffsetCommitRequestTopic| -> usize {
-                    let metadata = topic.partitions.iter().map(|one| &one.committed_metadata);
-                    metadata
-                        .map(|text| offset(&request.group_id, &topic.name, text.as_deref()))
-                        .sum()
-                };
-                request.topics.iter().map(of).sum()
-            }
-            Self::CommitInTransaction { request, .. } => {
-                let of = |topic: &TxnOffsetCommitRequestTopic| -> usize {
-                    let metadata = topic.partitions.iter().map(|one| &one.committed_metadata);
-                    metadata
-                        .map(|text| offset(&request.group_id, &topic.name, text.as_deref()))
-                        .sum()
-                };
-                request.topics.iter().map(of).sum()
-            }
+            Self::CommitOffsets { request, .. } => offset_bytes(&request.group_id, request),
+            Self::CommitInTransaction { request, .. } => offset_bytes(&request.group_id, request),
             Self::ConsumerHeartbeat(heartbeat) => {
                 let topics = heartbeat.request.subscribed_topic_names.iter().flatten();
                 topics.map(|topic| topic.len() + size_of::<i16>()).sum()
@@ -261,11 +236,9 @@ impl GroupRequest {
                 GroupReply::Describe(group_ids.iter().map(describe).collect())
             }
             Self::Delete { group_ids } => delete_refused(group_ids, code),
-            Self::CommitOffsets { request, .. } => {
-                GroupReply::CommitOffsets(commit_refused(request, code))
-            }
+            Self::CommitOffsets { request, .. } => GroupReply::CommitOffsets(request.refused(code)),
             Self::CommitInTransaction { request, .. } => {
-                GroupReply::CommitInTransaction(commit_in_transaction_refused(request, code))
+                GroupReply::CommitInTransaction(request.refused(code))
             }
             Self::FetchOffsets { request, .. } => {
                 GroupReply::FetchOffsets(OffsetFetchResponseGroup {
@@ -280,6 +253,15 @@ impl GroupRequest {
             }),
         }
     }
+}
+
+/// The minimal size of the records of a commit.
+fn offset_bytes(group_id: &str, request: &impl CommitRequest) -> usize {
+    const OFFSET_BYTES_MIN: usize = 41;
+    let bytes = |sent: SentOffset<'_>| {
+        OFFSET_BYTES_MIN + group_id.len() + sent.topic.len() + sent.metadata.map_or(0, str::len)
+    };
+    request.offsets().map(bytes).sum()
 }
 
 fn heartbeat_refused(code: ErrorCode) -> GroupReply {
@@ -333,52 +315,6 @@ pub(super) fn nobody_left(request: &LeaveGroupRequest) -> LeaveGroupResponse {
         members: request.members.iter().map(unknown).collect(),
         ..LeaveGroupResponse::default()
     }
-}
-
-/// The same error for every partition of a commit.
-pub fn commit_refused(request: &OffsetCommitRequest, code: ErrorCode) -> OffsetCommitResponse {
-    let mut response = OffsetCommitResponse::default();
-    for topic in &request.topics {
-        let partition = |partition_index| OffsetCommitResponsePartition {
-            partition_index,
-            error_code: code.code(),
-            ..OffsetCommitResponsePartition::default()
-        };
-        response.topics.push(OffsetCommitResponseTopic {
-            name: topic.name.clone(),
-            topic_id: topic.topic_id,
-            partitions: topic
-                .partitions
-                .iter()
-                .map(|requested| partition(requested.partition_index))
-                .collect(),
-            ..OffsetCommitResponseTopic::default()
-        });
-    }
-    response
-}
-
-/// The same error for every partition of a commit in a transaction.
-pub fn commit_in_transaction_refused(
-    request: &TxnOffsetCommitRequest,
-    code: ErrorCode,
-) -> TxnOffsetCommitResponse {
-    let mut response = TxnOffsetCommitResponse::default();
-    for topic in &request.topics {
-        let partition = |partition_index| TxnOffsetCommitResponsePartition {
-            partition_index,
-            error_code: code.code(),
-            ..TxnOffsetCommitResponsePartition::default()
-        };
-        let indexes = topic.partitions.iter().map(|requested| requested.partition_index);
-        response.topics.push(TxnOffsetCommitResponseTopic {
-            name: topic.name.clone(),
-            topic_id: topic.topic_id,
-            partitions: indexes.map(partition).collect(),
-            ..TxnOffsetCommitResponseTopic::default()
-        });
-    }
-    response
 }
 
 /// The error code for clients of a coordinator when an append has failed.

@@ -8,20 +8,16 @@
 //! OffsetCommit and of a first write in a transaction (see `verification`). ILLEGAL_GENERATION and UNKNOWN_MEMBER_ID go
 //! to members that have lost their partitions, so that they cannot overwrite the offsets of others.
 
-use std::collections::HashMap;
-
 use super::context::Call;
+use super::offset_commit::remove_refused;
 use super::permissions;
 use super::verification::{Supports, add_or_verify};
 use crate::error::ErrorCode;
-use crate::group::request::{GroupReply, GroupRequest, commit_in_transaction_refused};
+use crate::group::commit_messages::{CommitRequest, CommitResponse};
+use crate::group::request::{GroupReply, GroupRequest};
 use crate::log::producers::{Beginning, Voucher};
-use crate::metadata::Image;
 use crate::types::{NONE, OFFSETS_TOPIC, TopicIdPartition, TopicPartition};
-use crate::wire::messages::txn_offset_commit::{
-    TxnOffsetCommitRequest, TxnOffsetCommitRequestTopic, TxnOffsetCommitResponse,
-    TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
-};
+use crate::wire::messages::txn_offset_commit::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 use crate::wire::records::NO_SEQUENCE;
 
 pub(crate) async fn handle(
@@ -32,86 +28,37 @@ pub(crate) async fn handle(
         .check(&permissions::COMMIT_IN_TRANSACTION, &request.transactional_id)
         .and_then(|()| call.check(&permissions::COMMIT_IN_TRANSACTION_GROUP, &request.group_id));
     if let Err(code) = granted {
-        return commit_in_transaction_refused(&request, code);
+        return request.refused(code);
     }
-    let mut response = TxnOffsetCommitResponse::default();
-    let image = call.context.image();
-    for mut topic in std::mem::take(&mut request.topics) {
-        let refused = sift(&call, &image, &mut topic);
-        if !refused.partitions.is_empty() {
-            response.topics.push(refused);
-        }
-        if !topic.partitions.is_empty() {
-            request.topics.push(topic);
-        }
-    }
+    let (permission, has_ids) = (&permissions::COMMIT_IN_TRANSACTION_TOPIC, call.version >= 6);
+    let mut response = remove_refused(&call, &mut request, permission, has_ids);
     if !request.topics.is_empty() {
-        merge(&mut response, commit(&call, request).await);
+        response.merge(commit(&call, request).await);
     }
-    for partition in response.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+    for code in response.codes() {
         // Producers before 2.0 cannot handle this error.
-        if call.version < 2 && partition.error_code == ErrorCode::CoordinatorLoadInProgress.code() {
-            partition.error_code = ErrorCode::CoordinatorNotAvailable.code();
+        if call.version < 2 && *code == ErrorCode::CoordinatorLoadInProgress.code() {
+            *code = ErrorCode::CoordinatorNotAvailable.code();
         }
     }
     response
 }
 
-/// Adds the name of a topic, and removes partitions that do not exist or may not be read. Returns their errors.
-fn sift(
-    call: &Call,
-    image: &Image,
-    topic: &mut TxnOffsetCommitRequestTopic,
-) -> TxnOffsetCommitResponseTopic {
-    let mut unknown = ErrorCode::UnknownTopicOrPartition;
-    if call.version >= 6 {
-        match image.topics.by_id(topic.topic_id) {
-            Some(known) => topic.name = known.name.as_ref().into(),
-            None => unknown = ErrorCode::UnknownTopicId,
-        }
-    }
-    let granted = match unknown {
-        ErrorCode::UnknownTopicId => Ok(()),
-        _ => call.check(&permissions::COMMIT_IN_TRANSACTION_TOPIC, &topic.name),
-    };
-    let code = granted.err().unwrap_or(unknown);
-    let known = image.topics.by_name(&topic.name).filter(|_| granted.is_ok());
-    if let Some(known) = known {
-        // Set even if the client uses names: the id distinguishes the topic from a later one with the same name.
-        topic.topic_id = known.id;
-    }
-    let gone = topic.partitions.extract_if(.., |partition| {
-        known.is_none_or(|known| known.partition(partition.partition_index).is_none())
-    });
-    let refuse = |partition_index| TxnOffsetCommitResponsePartition {
-        partition_index,
-        error_code: code.code(),
-        ..Default::default()
-    };
-    let partitions = gone.map(|partition| refuse(partition.partition_index)).collect();
-    TxnOffsetCommitResponseTopic {
-        name: topic.name.clone(),
-        topic_id: topic.topic_id,
-        partitions,
-        ..Default::default()
-    }
-}
-
 async fn commit(call: &Call, request: TxnOffsetCommitRequest) -> TxnOffsetCommitResponse {
     if request.group_id.is_empty() {
-        return commit_in_transaction_refused(&request, ErrorCode::InvalidGroupId);
+        return request.refused(ErrorCode::InvalidGroupId);
     }
     let voucher = match vouch(call, &request).await {
         Ok(voucher) => voucher,
-        Err(code) => return commit_in_transaction_refused(&request, client_error(code)),
+        Err(code) => return request.refused(client_error(code)),
     };
     let group_id = request.group_id.clone();
-    let otherwise = commit_in_transaction_refused(&request, ErrorCode::UnknownServerError);
+    let otherwise = request.refused(ErrorCode::UnknownServerError);
     let asked = GroupRequest::CommitInTransaction { request, version: call.version, voucher };
     match call.context.groups.ask(&group_id, asked).await {
         Ok(GroupReply::CommitInTransaction(committed)) => committed,
         Ok(_) => otherwise,
-        Err(code) => with_code(otherwise, code),
+        Err(code) => otherwise.with_code(code),
     }
 }
 
@@ -163,29 +110,6 @@ const fn client_error(code: ErrorCode) -> ErrorCode {
         | ErrorCode::RequestTimedOut => ErrorCode::CoordinatorNotAvailable,
         ErrorCode::NotLeaderOrFollower | ErrorCode::KafkaStorageError => ErrorCode::NotCoordinator,
         code => code,
-    }
-}
-
-fn with_code(mut response: TxnOffsetCommitResponse, code: ErrorCode) -> TxnOffsetCommitResponse {
-    for partition in response.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
-        partition.error_code = code.code();
-    }
-    response
-}
-
-/// Combines the results of committed and refused partitions, topic by topic.
-fn merge(response: &mut TxnOffsetCommitResponse, committed: TxnOffsetCommitResponse) {
-    let refused = response.topics.iter().enumerate().rev();
-    let named = |topic: &TxnOffsetCommitResponseTopic| (topic.name.clone(), topic.topic_id);
-    let mut places: HashMap<_, _> = refused.map(|(at, topic)| (named(topic), at)).collect();
-    for topic in committed.topics {
-        match places.get(&named(&topic)) {
-            Some(&at) => response.topics[at].partitions.extend(topic.partitions),
-            None => {
-                places.insert(named(&topic), response.topics.len());
-                response.topics.push(topic);
-            }
-        }
     }
 }
 
