@@ -4,7 +4,7 @@
 //! Settings that are not in the request return to their defaults, so two clients that change different keys undo each
 //! other's changes.
 
-use super::config_changes::{self, invalid_request};
+use super::config_changes;
 use super::context::Call;
 use super::forward;
 use super::permissions;
@@ -35,11 +35,7 @@ pub(crate) async fn handle(call: Call, request: AlterConfigsRequest) -> AlterCon
         let passed_on = AlterConfigsRequest { resources, ..request.clone() };
         Ok(forward::ask(&call, passed_on, None).await?.responses)
     };
-    let answers = config_changes::pass_on(resources, judged, ask).await;
-    let merge = |(resource, answer): (&_, Result<_, _>)| {
-        answer.unwrap_or_else(|error| refused(resource, &error))
-    };
-    let responses = resources.iter().zip(answers).map(merge).collect();
+    let responses = config_changes::pass_on(resources, judged, ask, refused).await;
     AlterConfigsResponse { responses, ..Default::default() }
 }
 
@@ -68,11 +64,7 @@ fn judge(
             let settings: Settings = pairs().map(change).collect();
             config_changes::judge_settings(config, &settings, !name.is_empty())
         }
-        ResourceType::BROKER
-        | ResourceType::TOPIC
-        | ResourceType::CLIENT_METRICS
-        | ResourceType::GROUP => Ok(()),
-        ResourceType(other) => Err(invalid_request(format!("Unknown resource type {other}"))),
+        other => config_changes::check_type(other),
     }
 }
 

@@ -85,11 +85,13 @@ pub(super) fn judge_all<'a, R>(
 }
 
 /// Forwards the resources that have no error and no result yet. Returns the results of all, in the request's order.
+/// `refused` makes the result of a resource with an error.
 pub(super) async fn pass_on<R: Clone, A>(
     resources: &[R],
     judged: Vec<Result<Option<A>, ApiError>>,
     ask: impl AsyncFnOnce(Vec<R>) -> Result<Vec<A>, ErrorCode>,
-) -> Vec<Result<A, ApiError>> {
+    refused: impl Fn(&R, &ApiError) -> A,
+) -> Vec<A> {
     let waits = |(_, judgement): &(&R, &Result<Option<A>, ApiError>)| matches!(judgement, Ok(None));
     // The controller's results have the order of its request, so they fill the gaps.
     let passed_on: Vec<R> =
@@ -100,12 +102,12 @@ pub(super) async fn pass_on<R: Clone, A>(
         Err(code) => (Vec::new(), ApiError::from(code)),
     };
     let mut answers = answers.into_iter();
-    let settle = |judgement| match judgement {
-        Ok(Some(answer)) => Ok(answer),
-        Ok(None) => answers.next().ok_or_else(|| refusal.clone()),
-        Err(error) => Err(error),
+    let settle = |(resource, judgement)| match judgement {
+        Ok(Some(answer)) => answer,
+        Ok(None) => answers.next().unwrap_or_else(|| refused(resource, &refusal)),
+        Err(error) => refused(resource, &error),
     };
-    judged.into_iter().map(settle).collect()
+    resources.iter().zip(judged).map(settle).collect()
 }
 
 /// Checks the caller's permission. `rows` are for the cluster, topics and groups, in this order.
@@ -154,6 +156,17 @@ pub(super) fn check_changes(changes: &[(&str, bool)]) -> Result<(), ApiError> {
         )));
     }
     Ok(())
+}
+
+/// Refuses a resource of a type that the controller has no settings for.
+pub(super) fn check_type(kind: ResourceType) -> Result<(), ApiError> {
+    match kind {
+        ResourceType::BROKER
+        | ResourceType::TOPIC
+        | ResourceType::CLIENT_METRICS
+        | ResourceType::GROUP => Ok(()),
+        ResourceType(other) => Err(invalid_request(format!("Unknown resource type {other}"))),
+    }
 }
 
 /// Refuses changes for other nodes.

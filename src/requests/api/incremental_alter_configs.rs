@@ -50,11 +50,7 @@ pub(crate) async fn handle(
         let passed_on = IncrementalAlterConfigsRequest { resources, ..request.clone() };
         Ok(forward::ask(&call, passed_on, None).await?.responses)
     };
-    let answers = config_changes::pass_on(resources, judged, ask).await;
-    let merge = |(resource, answer): (&_, Result<_, _>)| {
-        answer.unwrap_or_else(|error| refused(resource, &error))
-    };
-    let responses = resources.iter().zip(answers).map(merge).collect();
+    let responses = config_changes::pass_on(resources, judged, ask, refused).await;
     IncrementalAlterConfigsResponse { responses, ..Default::default() }
 }
 
@@ -118,11 +114,7 @@ fn judge(
         ResourceType::BROKER if judges_brokers => {
             config_changes::judge_broker(config, image, name, &changes)
         }
-        ResourceType::BROKER
-        | ResourceType::TOPIC
-        | ResourceType::CLIENT_METRICS
-        | ResourceType::GROUP => Ok(()),
-        ResourceType(other) => Err(invalid_request(format!("Unknown resource type {other}"))),
+        other => config_changes::check_type(other),
     }
 }
 
