@@ -1,5 +1,5 @@
 //! Numbers, durations, lists and regular expressions as Java's standard library reads them: Kafka hands to it what its
-//! users type. And the hash of a string.
+//! users type. And the hash of a string, and its place in a hash table.
 
 mod key_partition;
 mod pattern;
@@ -42,6 +42,21 @@ pub fn with_ascii_digits(text: &str) -> Cow<'_, str> {
 pub fn hash_code(text: &str) -> i32 {
     let units = text.encode_utf16();
     units.fold(0_i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)))
+}
+
+/// The capacity of a `HashMap` with so many elements that was made with a capacity of `initial`.
+pub fn table_capacity(initial: usize, elements: usize) -> usize {
+    let mut capacity = initial.max(1).next_power_of_two();
+    while elements * 4 > capacity * 3 {
+        capacity *= 2;
+    }
+    capacity
+}
+
+/// The bucket of a hash in a `HashMap` of this capacity. Iteration goes bucket by bucket.
+pub fn bucket(hash: i32, capacity: usize) -> usize {
+    let hash = hash.cast_unsigned();
+    (hash ^ (hash >> 16)) as usize & (capacity - 1)
 }
 
 /// A whole number, as `Integer.parseInt` and its like read it: `7`, `-7`, `+7`, `٧`.

@@ -17,15 +17,8 @@ pub(super) fn sort_by_text<T>(items: &mut [T], expected: usize, key: impl Fn(&T)
 }
 
 fn sort<T>(items: &mut [T], expected: usize, hash: impl Fn(&T) -> i32) {
-    let mut buckets = expected.max(1).next_power_of_two();
-    while items.len() * 4 > buckets * 3 {
-        buckets *= 2;
-    }
-    let bucket = |item: &T| {
-        let hash = hash(item) as u32;
-        (hash ^ hash >> 16) as usize & (buckets - 1)
-    };
-    items.sort_by_key(bucket);
+    let capacity = java::table_capacity(expected, items.len());
+    items.sort_by_key(|item| java::bucket(hash(item), capacity));
 }
 
 /// `TopicPartition.hashCode`.

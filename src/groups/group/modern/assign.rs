@@ -1,8 +1,9 @@
-//! The interface of assignors for topic partitions: who takes part, with which topics, and the result.
+//! The interface of assignors for topic partitions: the members with their topics, and the result.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use super::java::{bucket, grown_capacity, string_hash};
+use super::java::grown_capacity;
+use crate::java::{bucket, hash_code};
 use crate::types::{PartitionId, TopicId};
 
 /// The partitions in a member's target assignment.
@@ -36,7 +37,7 @@ pub(crate) struct SpecMember<'a> {
 pub(crate) fn java_order(members: &mut [SpecMember<'_>]) {
     let capacity = grown_capacity(members.len());
     members.sort_by(|a, b| {
-        let place = |member: &SpecMember<'_>| bucket(string_hash(member.id), capacity);
-        place(a).cmp(&place(b)).then_with(|| a.id.cmp(b.id))
+        let position = |member: &SpecMember<'_>| bucket(hash_code(member.id), capacity);
+        position(a).cmp(&position(b)).then_with(|| a.id.cmp(b.id))
     });
 }

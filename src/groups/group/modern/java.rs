@@ -4,12 +4,8 @@
 //! of an element's hash in a table of the size that Java uses.
 
 use super::assign::Target;
+use crate::java::{bucket, hash_code, table_capacity};
 use crate::types::{PartitionId, TopicId};
-
-/// Java's `String.hashCode`.
-pub(crate) fn string_hash(text: &str) -> i32 {
-    text.encode_utf16().fold(0i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)))
-}
 
 /// The hash code of Kafka's Uuid.
 pub(crate) fn uuid_hash(id: &TopicId) -> i32 {
@@ -18,19 +14,9 @@ pub(crate) fn uuid_hash(id: &TopicId) -> i32 {
     ((both >> 32) as i32) ^ (both as i32)
 }
 
-/// The bucket of a hash in a table.
-pub(crate) fn bucket(hash: i32, capacity: usize) -> usize {
-    let hash = hash as u32;
-    (hash ^ (hash >> 16)) as usize & (capacity - 1)
-}
-
 /// The capacity of a hash table that has grown from the default size.
 pub(crate) fn grown_capacity(elements: usize) -> usize {
-    let mut capacity = 16;
-    while elements > capacity / 4 * 3 {
-        capacity *= 2;
-    }
-    capacity
+    table_capacity(16, elements)
 }
 
 /// The capacity of a hash table made from a collection.
@@ -40,12 +26,7 @@ fn copied_capacity(elements: usize) -> usize {
 
 /// The capacity of a hash table that was made for `expected` elements and has `elements`.
 pub(crate) fn sized_capacity(expected: usize, elements: usize) -> usize {
-    let mut capacity = ((expected + 1) as f32 / 0.75 + 1.0) as usize;
-    capacity = capacity.next_power_of_two();
-    while elements > capacity / 4 * 3 {
-        capacity *= 2;
-    }
-    capacity
+    table_capacity(((expected + 1) as f32 / 0.75 + 1.0) as usize, elements)
 }
 
 /// The order of topics in a HashSet made from a collection. Equal buckets keep the collection's order.
@@ -60,7 +41,7 @@ pub(crate) fn java_set_of_topics(topics: &[TopicId]) -> Vec<TopicId> {
 pub(crate) fn java_set_of_names<'a>(names: impl Iterator<Item = &'a String>) -> Vec<&'a str> {
     let mut names: Vec<&str> = names.map(String::as_str).collect();
     let capacity = copied_capacity(names.len());
-    names.sort_by_key(|name| bucket(string_hash(name), capacity));
+    names.sort_by_key(|name| bucket(hash_code(name), capacity));
     names
 }
 

@@ -11,8 +11,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::states::Partitions;
 use crate::group::modern::assign::{SpecMember, Target};
 use crate::group::modern::java::{
-    bucket, grown_capacity, java_keys, java_partitions, sized_capacity, uuid_hash,
+    grown_capacity, java_keys, java_partitions, sized_capacity, uuid_hash,
 };
+use crate::java::bucket;
 use crate::types::{PartitionId, TopicId};
 
 /// The assignor's name.

@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use super::configure::{Failure, Problem};
 use super::topology::{Topology, copartitioned, input_topics, invalid};
-use crate::group::modern::java::{bucket, grown_capacity, string_hash};
+use crate::group::modern::java::grown_capacity;
+use crate::java::{bucket, hash_code};
 use crate::metadata::Image;
 use crate::types::PartitionId;
 use crate::wire::stored::group::{Subtopology, TopicInfo};
@@ -98,7 +99,7 @@ fn repartition_topics(topology: &Topology, image: &Image) -> Result<Counts, Fail
 fn in_kafkas_order(topology: &Topology) -> Vec<&Subtopology> {
     let capacity = grown_capacity(topology.subtopologies.len());
     let mut ordered: Vec<_> = topology.subtopologies.iter().collect();
-    ordered.sort_by_key(|(id, _)| bucket(string_hash(id), capacity));
+    ordered.sort_by_key(|(id, _)| bucket(hash_code(id), capacity));
     ordered.into_iter().map(|(_, subtopology)| subtopology).collect()
 }
 

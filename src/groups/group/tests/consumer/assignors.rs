@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use crate::group::consumer::assign::Assignor;
 use crate::group::modern::assign::{Spec, SpecMember, Target, java_order};
-use crate::group::modern::java::string_hash;
+use crate::java::hash_code;
 use crate::types::TopicId;
 
 const VECTORS: &str = include_str!("assignments.txt");
@@ -87,5 +87,5 @@ fn assignments_are_kafkas() {
 
 #[test]
 fn strings_hash_as_javas() {
-    assert_eq!(string_hash("polygenelubricants"), i32::MIN);
+    assert_eq!(hash_code("polygenelubricants"), i32::MIN);
 }
