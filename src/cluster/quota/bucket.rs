@@ -54,7 +54,7 @@ impl Bucket {
     }
 
     /// Takes tokens, into debt if necessary. Returns the rest.
-    pub(super) fn take(&mut self, count: f64, fill: Fill, now: Millis) -> f64 {
+    pub(super) fn spend(&mut self, count: f64, fill: Fill, now: Millis) -> f64 {
         let left = (self.tokens(fill, now) - count).max(-fill.debt);
         self.0 = Some((now, left));
         left
@@ -68,12 +68,12 @@ mod tests {
     #[test]
     fn what_is_owed_is_waited_for() {
         let (fill, mut bucket) = (Fill::new(10.0, 1_000), Bucket::default());
-        assert_eq!(bucket.take(10.0, fill, 5_000), 0.0);
-        assert_eq!(bucket.take(20.0, fill, 5_000), -20.0);
+        assert_eq!(bucket.spend(10.0, fill, 5_000), 0.0);
+        assert_eq!(bucket.spend(20.0, fill, 5_000), -20.0);
         assert_eq!(fill.time(20.0), 2_000);
         assert_eq!(bucket.tokens(fill, 7_000), 0.0);
         assert_eq!(bucket.tokens(fill, 60_000), 10.0);
         let little = Fill { debt: 5.0, ..fill };
-        assert_eq!(bucket.take(1_000.0, little, 60_000), -5.0);
+        assert_eq!(bucket.spend(1_000.0, little, 60_000), -5.0);
     }
 }

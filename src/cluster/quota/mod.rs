@@ -14,7 +14,7 @@
 //! record(kind, who, value, now)
 //!   limits.find(kind, who) ─► Found: whose use is measured together, and the limit
 //!   sensors.get(found)     ─► Sensor: a bucket and a rate
-//!   bucket.take(value)     ─► tokens left; below 0 is a debt, and the time until it is paid is the throttle time
+//!   bucket.spend(value)    ─► tokens left; below 0 is a debt, and the time until it is paid is the throttle time
 //! ```
 //!
 //! # Invariants
@@ -107,14 +107,14 @@ impl<'a> Client<'a> {
 
 /// The measurement windows of rates.
 #[derive(Clone, Copy, Debug)]
-pub struct Settings {
+pub struct QuotaSettings {
     /// `quota.window.num` and `quota.window.size.seconds`.
     pub clients: (i32, i32),
     /// `controller.quota.window.num` and `controller.quota.window.size.seconds`.
     pub controller: (i32, i32),
 }
 
-impl Default for Settings {
+impl Default for QuotaSettings {
     fn default() -> Self {
         Self { clients: (11, 1), controller: (11, 1) }
     }
@@ -139,7 +139,7 @@ pub struct Quotas {
 
 impl Quotas {
     /// Without any quota.
-    pub fn new(settings: Settings) -> Arc<Self> {
+    pub fn new(settings: QuotaSettings) -> Arc<Self> {
         Arc::new(Self {
             shape: Shape::new(settings.clients),
             controller: Shape::new(settings.controller),

@@ -23,14 +23,14 @@ pub struct Mutations {
     shape: Shape,
     /// The client's throttle time, and when it began.
     throttle_ms: AtomicI64,
-    told: AtomicI64,
+    throttled_at: AtomicI64,
 }
 
 impl Mutations {
     pub(super) fn new(sensor: Arc<Sensor>, limit: f64, strict: bool, shape: Shape) -> Self {
-        let (throttle_ms, told) = (AtomicI64::new(0), AtomicI64::new(0));
+        let (throttle_ms, throttled_at) = (AtomicI64::new(0), AtomicI64::new(0));
         let fill = Fill::new(limit, shape.num * shape.window_ms);
-        Self { sensor, fill, strict, shape, throttle_ms, told }
+        Self { sensor, fill, strict, shape, throttle_ms, throttled_at }
     }
 
     /// Checks `count` partitions. A strict quota refuses everything while there is a debt. Without `strict` everything
@@ -38,33 +38,33 @@ impl Mutations {
     ///
     /// # Errors
     /// `THROTTLING_QUOTA_EXCEEDED`.
-    fn take(&self, count: usize, now: Millis) -> Result<(), ApiError> {
+    fn charge(&self, count: usize, now: Millis) -> Result<(), ApiError> {
         let (count, shape) = (count as f64, self.shape);
         let taken = match self.strict {
             true => self.sensor.admit(count, 0.0, self.fill, shape, now),
             false => {
                 let owed = self.sensor.record(count, Some(self.fill), shape, now);
-                self.tell(owed, now);
+                self.throttle(owed, now);
                 Ok(())
             }
         };
         taken.map_err(|owed| {
-            self.tell(owed, now);
+            self.throttle(owed, now);
             let code = ErrorCode::ThrottlingQuotaExceeded;
             ApiError::new(code, code.message())
         })
     }
 
-    fn tell(&self, throttle_ms: Millis, now: Millis) {
+    fn throttle(&self, throttle_ms: Millis, now: Millis) {
         if throttle_ms > 0 {
             self.throttle_ms.store(throttle_ms, Ordering::Relaxed);
-            self.told.store(now, Ordering::Relaxed);
+            self.throttled_at.store(now, Ordering::Relaxed);
         }
     }
 
     /// The client's throttle time at `now`, in ms.
     pub fn throttle_ms(&self, now: Millis) -> Millis {
-        let passed = now - self.told.load(Ordering::Relaxed);
+        let passed = now - self.throttled_at.load(Ordering::Relaxed);
         (self.throttle_ms.load(Ordering::Relaxed) - passed).max(0)
     }
 }
@@ -86,7 +86,7 @@ impl<'a> Permits<'a> {
     ///
     /// # Errors
     /// `THROTTLING_QUOTA_EXCEEDED`.
-    pub fn take(&self, count: usize) -> Result<(), ApiError> {
-        self.mutations.map_or(Ok(()), |mutations| mutations.take(count, self.now))
+    pub fn charge(&self, count: usize) -> Result<(), ApiError> {
+        self.mutations.map_or(Ok(()), |mutations| mutations.charge(count, self.now))
     }
 }

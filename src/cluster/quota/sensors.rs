@@ -64,7 +64,7 @@ impl Sensor {
         let mut state = self.state.lock();
         state.rate.record(value, shape, now);
         let Some(fill) = fill else { return 0 };
-        let left = state.tokens.take(value, fill, now);
+        let left = state.tokens.spend(value, fill, now);
         if left < 0.0 { fill.time(-left).max(1) } else { 0 }
     }
 
@@ -89,7 +89,7 @@ impl Sensor {
             return Err(fill.time(least - tokens).max(1));
         }
         state.rate.record(value, shape, now);
-        state.tokens.take(value, fill, now);
+        state.tokens.spend(value, fill, now);
         Ok(())
     }
 

@@ -20,7 +20,7 @@ fn quotas(limits: &[(&str, &str, f64)]) -> Arc<Quotas> {
     for (client, key, value) in limits {
         image.set(&entity(client), key, Some(*value));
     }
-    let quotas = Quotas::new(Settings::default());
+    let quotas = Quotas::new(QuotaSettings::default());
     quotas.update(&image);
     quotas
 }
@@ -131,15 +131,15 @@ fn partitions_are_made_by_the_bucket() {
     let strict = quotas.mutations(named("u", "c"), true, 0).expect("a quota");
     let permits = |now| Permits::new(Some(&strict), now);
     // The bucket holds 11. One request may go into debt.
-    assert!(permits(0).take(20).is_ok());
+    assert!(permits(0).charge(20).is_ok());
     assert_eq!(strict.throttle_ms(0), 0);
-    let refused = permits(0).take(1).expect_err("nothing is left");
+    let refused = permits(0).charge(1).expect_err("nothing is left");
     assert_eq!(refused.code, ErrorCode::ThrottlingQuotaExceeded);
     assert_eq!((strict.throttle_ms(0), strict.throttle_ms(1_000)), (9_000, 8_000));
     let lenient = quotas.mutations(named("u", "c"), false, 0).expect("a quota");
-    assert!(Permits::new(Some(&lenient), 0).take(1).is_ok());
+    assert!(Permits::new(Some(&lenient), 0).charge(1).is_ok());
     assert_eq!(lenient.throttle_ms(0), 10_000);
-    assert!(permits(10_000).take(1).is_ok());
+    assert!(permits(10_000).charge(1).is_ok());
     assert!(quotas.mutations(named("other", "c"), true, 0).is_none());
 }
 

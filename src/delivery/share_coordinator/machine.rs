@@ -9,7 +9,7 @@ use tracing::{error, warn};
 
 use super::records::{self, Entry};
 use super::request::{Operation, Refusal, ShareReply, ShareRequest};
-use super::settings::Settings;
+use super::settings::ShareStateSettings;
 use super::state::{SharePartition, ShareState, Snapshot};
 use crate::coordinator::machine::{Decision, Machine, SettingsNow, StoredRecord, Ticket};
 use crate::error::ErrorCode;
@@ -31,8 +31,8 @@ pub enum Timer {
 
 /// The share partitions of one shard.
 pub struct ShareMachine {
-    pub(super) settings: Settings,
-    settings_now: Option<SettingsNow<Settings>>,
+    pub(super) settings: ShareStateSettings,
+    settings_now: Option<SettingsNow<ShareStateSettings>>,
     pub(super) image: Arc<Image>,
     pub(super) metrics: Arc<ShareStateMetrics>,
     pub(super) states: BTreeMap<SharePartition, ShareState>,
@@ -44,7 +44,7 @@ pub struct ShareMachine {
 
 impl ShareMachine {
     /// An empty shard, to be loaded, under the current metadata.
-    pub fn new(settings: Settings, image: Arc<Image>) -> Self {
+    pub fn new(settings: ShareStateSettings, image: Arc<Image>) -> Self {
         Self {
             settings,
             settings_now: None,
@@ -57,7 +57,7 @@ impl ShareMachine {
     }
 
     /// The same shard, with settings that may change while it runs.
-    pub fn with_live_settings(self, settings: SettingsNow<Settings>) -> Self {
+    pub fn with_live_settings(self, settings: SettingsNow<ShareStateSettings>) -> Self {
         Self { settings: settings(), settings_now: Some(settings), ..self }
     }
 

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use super::by_partition::ByPartition;
 use super::machine::ShareMachine;
 use super::request::ShareRequest;
-use super::settings::Settings;
+use super::settings::ShareStateSettings;
 use super::state::SharePartition;
 use crate::coordinator::machine::Machine;
 use crate::coordinator::testing::{Ground, Shard};
@@ -19,7 +19,7 @@ use crate::types::{PartitionId, TopicId};
 const PARTITIONS: PartitionId = 100;
 
 pub(super) struct Topics {
-    pub(super) settings: Settings,
+    pub(super) settings: ShareStateSettings,
     pub(super) image: Arc<Image>,
 }
 
@@ -33,7 +33,7 @@ impl Ground for Topics {
 
 impl Topics {
     /// Metadata without topics.
-    pub(super) fn none(settings: Settings) -> Self {
+    pub(super) fn none(settings: ShareStateSettings) -> Self {
         Self { settings, image: Arc::default() }
     }
 
@@ -66,7 +66,7 @@ pub(super) struct Memory(Mutex<Shard<Topics>>);
 
 impl Memory {
     pub(super) fn new() -> Self {
-        Self(Mutex::new(Shard::begin(Topics::none(Settings::default()))))
+        Self(Mutex::new(Shard::begin(Topics::none(ShareStateSettings::default()))))
     }
 
     pub(super) fn ask<R: ByPartition>(&self, request: R) -> R::Response {

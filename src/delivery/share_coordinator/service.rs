@@ -8,7 +8,7 @@ use tokio::time::{Instant, timeout_at};
 use super::by_partition::ByPartition;
 use super::machine::ShareMachine;
 use super::request::{Refusal, ShareReply, ShareRequest};
-use super::settings::Settings;
+use super::settings::ShareStateSettings;
 use super::state::SharePartition;
 use crate::clock::Clock;
 use crate::coordinator::machine::SettingsNow;
@@ -24,7 +24,7 @@ pub struct ShareCoordinator {
     /// Its shards.
     pub shards: Shards<ShareMachine>,
     /// Its settings.
-    pub settings: SettingsNow<Settings>,
+    pub settings: SettingsNow<ShareStateSettings>,
     /// The clock, for the metrics.
     pub clock: Clock,
     /// Counts the writes.

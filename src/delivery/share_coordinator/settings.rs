@@ -7,7 +7,7 @@ use crate::types::Millis;
 
 /// The share coordinator's part of the broker's configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Settings {
+pub struct ShareStateSettings {
     /// `share.coordinator.snapshot.update.records.per.snapshot`: the updates of a partition after which its next change
     /// is a snapshot.
     pub updates_max: i32,
@@ -22,7 +22,7 @@ pub struct Settings {
     pub batch_bytes_max: usize,
 }
 
-impl Settings {
+impl ShareStateSettings {
     /// The settings in a node's configuration.
     pub fn of(config: &Config) -> Self {
         let timeout_ms = u64::try_from(config.share_coordinator_write_timeout_ms()).unwrap_or(0);
@@ -38,7 +38,7 @@ impl Settings {
     }
 }
 
-impl Default for Settings {
+impl Default for ShareStateSettings {
     /// Kafka's defaults.
     fn default() -> Self {
         Self {

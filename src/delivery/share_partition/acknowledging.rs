@@ -3,7 +3,7 @@
 use super::machine::{Machine, change, released};
 use super::request::AcknowledgementBatch;
 use super::runs::{Cause, Lock, Outcome, Run, Span, State};
-use super::settings::Settings;
+use super::settings::DeliverySettings;
 use crate::error::ErrorCode;
 use crate::types::{Millis, Offset};
 use crate::wire::messages::write_share_group_state::StateBatch;
@@ -44,7 +44,7 @@ impl Machine {
         member: &str,
         batches: &[AcknowledgementBatch],
         now: Millis,
-        settings: &Settings,
+        settings: &DeliverySettings,
     ) -> Result<Vec<StateBatch>, ErrorCode> {
         let mut changes = Vec::new();
         for batch in batches {
@@ -62,7 +62,7 @@ impl Machine {
         member: &str,
         batch: &AcknowledgementBatch,
         now: Millis,
-        settings: &Settings,
+        settings: &DeliverySettings,
         changes: &mut Vec<StateBatch>,
     ) -> Result<(), ErrorCode> {
         let words: Vec<Word> =
@@ -104,7 +104,7 @@ impl Machine {
         (records, run): (Span, &Run),
         word: Word,
         now: Millis,
-        settings: &Settings,
+        settings: &DeliverySettings,
         changes: &mut Vec<StateBatch>,
     ) -> Result<(), ErrorCode> {
         let State::Acquired(lock) = &run.state else { return Err(ErrorCode::InvalidRecordState) };

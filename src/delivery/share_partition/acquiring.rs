@@ -10,7 +10,7 @@ use super::machine::{Machine, lock};
 use super::request::{AcquireOrder, FetchedBatch};
 use super::rule::{Rule, Verdict};
 use super::runs::{Lock, Run, Span, State};
-use super::settings::Settings;
+use super::settings::DeliverySettings;
 use crate::types::{Millis, Offset};
 use crate::wire::messages::share_fetch::AcquiredRecords;
 
@@ -19,7 +19,7 @@ const NOTHING: Span = Span::new(0, -1);
 
 /// One acquisition, as far as it has come.
 pub(super) struct Acquisition<'a> {
-    settings: &'a Settings,
+    settings: &'a DeliverySettings,
     rule: &'a dyn Rule,
     lock: Lock,
     wanted: i64,
@@ -48,7 +48,7 @@ impl Machine {
         order: &AcquireOrder,
         rule: &dyn Rule,
         now: Millis,
-        settings: &Settings,
+        settings: &DeliverySettings,
     ) -> Vec<AcquiredRecords> {
         let (Some(head), Some(tail)) = (fetched.first(), fetched.last()) else { return Vec::new() };
         let Some((wanted, last)) = self.room(order, tail.last, settings) else { return Vec::new() };
@@ -73,7 +73,7 @@ impl Machine {
         &self,
         order: &AcquireOrder,
         last: Offset,
-        settings: &Settings,
+        settings: &DeliverySettings,
     ) -> Option<(i64, Offset)> {
         let wanted = i64::try_from(order.records_max).unwrap_or(i64::MAX);
         if wanted == 0 || last < self.start {
@@ -158,7 +158,7 @@ impl Machine {
             from = records.last + 1;
             match verdict {
                 Verdict::Deliver => {
-                    if let Some(taken) = acquisition.take(records, &run) {
+                    if let Some(taken) = acquisition.acquire_from(records, &run) {
                         let lock = State::Acquired(acquisition.lock.clone());
                         self.runs.set(taken, lock, run.deliveries.saturating_add(1));
                         from = taken.last + 1;
@@ -174,7 +174,7 @@ impl Machine {
     }
 
     /// Whether some of the available records were delivered so often that fewer are delivered at once.
-    fn was_delivered_often(&self, records: Span, settings: &Settings) -> bool {
+    fn was_delivered_often(&self, records: Span, settings: &DeliverySettings) -> bool {
         let mut from = records.first;
         while let Some((found, run)) = self.runs.next_available(from)
             && found.first <= records.last
@@ -189,7 +189,7 @@ impl Machine {
 }
 
 /// The number of deliveries from which on records come in smaller portions: half of the limit.
-fn often(settings: &Settings) -> i16 {
+fn often(settings: &DeliverySettings) -> i16 {
     const MIN: i16 = 2;
     MIN.max(settings.deliveries_max.saturating_add(1) / 2)
 }
@@ -200,7 +200,7 @@ impl<'a> Acquisition<'a> {
         order: &AcquireOrder,
         rule: &'a dyn Rule,
         now: Millis,
-        settings: &'a Settings,
+        settings: &'a DeliverySettings,
     ) -> Self {
         Self {
             settings,
@@ -224,7 +224,7 @@ impl<'a> Acquisition<'a> {
     }
 
     /// Takes available records of one run, from the first one on. None if it takes none of them.
-    fn take(&mut self, records: Span, run: &Run) -> Option<Span> {
+    fn acquire_from(&mut self, records: Span, run: &Run) -> Option<Span> {
         let deliveries_max = self.settings.deliveries_max;
         let mut count = records.len();
         if run.deliveries >= often(self.settings) {

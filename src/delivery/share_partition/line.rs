@@ -16,7 +16,7 @@ use crate::log::view::PartitionView;
 use crate::log::waiters::{Guard, Wake, Watch};
 
 #[derive(Default)]
-pub(super) struct Line {
+pub(super) struct WaitingRequests {
     queues: Arc<Queues>,
     /// Wakes them when the log grows.
     log: Mutex<Option<(Watch, Guard)>>,
@@ -58,7 +58,7 @@ impl Drop for Counted<'_> {
     }
 }
 
-impl Line {
+impl WaitingRequests {
     /// Resolves at the next event that is for the caller. It must be polled once before the caller looks for records.
     pub(super) fn wait(&self, is_eager: bool) -> impl Future<Output = ()> + '_ {
         let queues = &*self.queues;
@@ -128,7 +128,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_event_wakes_one_request_and_one_that_is_gone_none() {
-        let line = Line::default();
+        let line = WaitingRequests::default();
         line.wake();
         let mut second = pin!(line.wait(true));
         {

@@ -7,7 +7,7 @@
 //! `acquiring` and `acknowledging` have the requests of members.
 
 use super::runs::{Cause, Lock, Outcome, Run, Runs, Span, State};
-use super::settings::Settings;
+use super::settings::DeliverySettings;
 use crate::error::ErrorCode;
 use crate::types::{Millis, Offset};
 use crate::wire::messages::read_share_group_state::StateBatch as StoredBatch;
@@ -50,7 +50,7 @@ impl Machine {
     pub(super) fn load(
         start: Offset,
         stored: &[StoredBatch],
-        settings: &Settings,
+        settings: &DeliverySettings,
     ) -> Result<(Self, Vec<DeadLetter>), ErrorCode> {
         let mut machine = Self { start, next: start, runs: Runs::default() };
         let mut letters = Vec::new();
@@ -90,7 +90,7 @@ impl Machine {
     }
 
     /// The offset at which to read for the next acquisition; none if as many records are in flight as may be.
-    pub(super) fn next_fetch_offset(&self, settings: &Settings) -> Option<Offset> {
+    pub(super) fn next_fetch_offset(&self, settings: &DeliverySettings) -> Option<Offset> {
         let available = self.runs.next_available(self.start).map(|(span, _)| span.first);
         available.or((self.in_flight() < settings.in_flight_max).then_some(self.next))
     }
@@ -114,7 +114,7 @@ impl Machine {
     }
 
     /// Releases the records whose locks have ended until `now`, and ends the rest of others.
-    pub(super) fn expire(&mut self, now: Millis, settings: &Settings) -> Freed {
+    pub(super) fn expire(&mut self, now: Millis, settings: &DeliverySettings) -> Freed {
         let mut freed = Freed::default();
         while let Some((records, run)) = self.runs.ended(now) {
             let run = run.clone();
@@ -128,7 +128,7 @@ impl Machine {
     }
 
     /// Releases everything that a member holds.
-    pub(super) fn release(&mut self, member: &str, settings: &Settings) -> Freed {
+    pub(super) fn release(&mut self, member: &str, settings: &DeliverySettings) -> Freed {
         let mut freed = Freed::default();
         for (records, run) in self.runs.held_by(member) {
             self.free(records, &run, settings, &mut freed);
@@ -137,7 +137,7 @@ impl Machine {
         freed
     }
 
-    fn free(&mut self, records: Span, run: &Run, settings: &Settings, freed: &mut Freed) {
+    fn free(&mut self, records: Span, run: &Run, settings: &DeliverySettings, freed: &mut Freed) {
         let outcome = released(run, settings);
         self.runs.set(records, outcome.state(), run.deliveries);
         freed.changes.push(change(records, outcome, run.deliveries));
@@ -257,7 +257,7 @@ pub(super) fn change(records: Span, outcome: Outcome, deliveries: i16) -> StateB
 }
 
 /// The outcome for records that a member has not accepted.
-pub(super) const fn released(run: &Run, settings: &Settings) -> Outcome {
+pub(super) const fn released(run: &Run, settings: &DeliverySettings) -> Outcome {
     if run.deliveries < settings.deliveries_max {
         Outcome::Available
     } else if settings.has_dead_letters {
@@ -273,6 +273,6 @@ fn letter(records: Span, outcome: Outcome, deliveries: i16) -> Option<DeadLetter
 }
 
 /// A member's lock on records that it acquires now.
-pub(super) fn lock(member: &str, now: Millis, settings: &Settings) -> Lock {
+pub(super) fn lock(member: &str, now: Millis, settings: &DeliverySettings) -> Lock {
     Lock { member: member.into(), until: settings.lock_end(now) }
 }

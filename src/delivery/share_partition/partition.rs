@@ -10,13 +10,13 @@ use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
-use super::line::Line;
+use super::line::WaitingRequests;
 use super::machine::{DeadLetter, Machine};
 pub use super::request::{AcknowledgementBatch, AcquireOrder, FetchedBatch};
 use super::rule::Committed;
 use super::runs::Span;
 use super::selection::{BatchFacts, Facts, Selection};
-use super::settings::{LiveSettings, Settings};
+use super::settings::{DeliverySettings, LiveSettings};
 use super::surroundings::Surroundings;
 use super::writes::Writes;
 use crate::clock::Clock;
@@ -42,7 +42,7 @@ pub struct SharePartition {
     pub(super) settings: LiveSettings,
     pub(super) state: Mutex<SharedState>,
     /// The requests that wait for records.
-    pub(super) line: Line,
+    pub(super) line: WaitingRequests,
     /// Wakes the task that ends locks, because one ends earlier than those before.
     pub(super) sooner: Notify,
     /// The leader epoch in which it gives records. The sign bit is set while it gives none, because its state is in
@@ -326,7 +326,9 @@ impl SharePartition {
     }
 
     /// The locked state at the present time, after the locks that have ended and the records that the log has deleted.
-    pub(super) fn begin(self: &Arc<Self>) -> (MutexGuard<'_, SharedState>, Millis, Settings) {
+    pub(super) fn begin(
+        self: &Arc<Self>,
+    ) -> (MutexGuard<'_, SharedState>, Millis, DeliverySettings) {
         let (now, settings) =
             (self.node.clock.monotonic(), self.settings.now(&self.node, &self.group));
         let mut state = self.state.lock();
@@ -340,7 +342,7 @@ impl SharePartition {
         &self,
         before: Option<Offset>,
         state: &SharedState,
-        settings: &Settings,
+        settings: &DeliverySettings,
     ) {
         let now = state.machine.next_fetch_offset(settings);
         self.line.set_full(now.is_none());

@@ -113,7 +113,7 @@ impl SharePartitions {
         if let Some(partition) = self.opened(group, id) {
             return Ok(partition);
         }
-        let place = self.place(group, id)?;
+        let place = self.current_place(group, id)?;
         let (node, group) = (self.node.clone(), group.to_owned());
         let opening = actix_rt::spawn(async move {
             let Place { replica, leader_epoch, cell, former } = place;
@@ -160,7 +160,7 @@ impl SharePartitions {
     }
 
     /// The place of a share partition in the present leader epoch.
-    fn place(&self, group: &str, id: TopicIdPartition) -> Result<Place, ErrorCode> {
+    fn current_place(&self, group: &str, id: TopicIdPartition) -> Result<Place, ErrorCode> {
         let replica = self.replica(&id)?;
         let leader_epoch = replica.check_reader(NONE, false)?;
         let mut places = self.places.write();

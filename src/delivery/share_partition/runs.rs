@@ -226,7 +226,7 @@ impl Runs {
         else {
             return;
         };
-        let Some(old) = self.take(first) else { return };
+        let Some(old) = self.remove_run(first) else { return };
         debug_assert!(old.last >= span.last, "the records are in one run");
         if first < span.first {
             self.add(first, Run { last: span.first - 1, ..old.clone() });
@@ -241,7 +241,7 @@ impl Runs {
     pub(super) fn forget_before(&mut self, offset: Offset) {
         while let Some(first) = self.runs.first_key_value().map(|(first, _)| *first)
             && first < offset
-            && let Some(run) = self.take(first)
+            && let Some(run) = self.remove_run(first)
         {
             if run.last >= offset {
                 self.add(offset, run);
@@ -256,10 +256,10 @@ impl Runs {
             before.filter(|(_, other)| other.last + 1 == first && run.is_like(other))
         {
             first = *before.0;
-            self.take(first);
+            self.remove_run(first);
         }
         if self.runs.get(&(run.last + 1)).is_some_and(|after| run.is_like(after))
-            && let Some(after) = self.take(run.last + 1)
+            && let Some(after) = self.remove_run(run.last + 1)
         {
             run.last = after.last;
         }
@@ -282,7 +282,7 @@ impl Runs {
         self.runs.insert(first, run);
     }
 
-    fn take(&mut self, first: Offset) -> Option<Run> {
+    fn remove_run(&mut self, first: Offset) -> Option<Run> {
         let run = self.runs.remove(&first)?;
         if run.state == State::Available {
             self.available.remove(&first);

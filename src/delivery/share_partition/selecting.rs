@@ -9,7 +9,7 @@ use super::request::{AcquireOrder, FetchedBatch};
 use super::rule::pause_end;
 use super::runs::{Span, State};
 use super::selection::Facts;
-use super::settings::Settings;
+use super::settings::DeliverySettings;
 use crate::types::Millis;
 use crate::wire::messages::share_fetch::AcquiredRecords;
 use crate::wire::messages::write_share_group_state::StateBatch;
@@ -26,7 +26,7 @@ impl Machine {
         order: &AcquireOrder,
         facts: &Facts,
         now: Millis,
-        settings: &Settings,
+        settings: &DeliverySettings,
     ) -> Vec<AcquiredRecords> {
         let (Some(head), Some(tail)) = (fetched.first(), fetched.last()) else { return Vec::new() };
         self.skip_missing(order.from, head.base);
@@ -40,7 +40,12 @@ impl Machine {
     }
 
     /// Lets the records that `changes` have made available rest before their next delivery.
-    pub(super) fn rest(&mut self, changes: &[StateBatch], now: Millis, settings: &Settings) {
+    pub(super) fn rest(
+        &mut self,
+        changes: &[StateBatch],
+        now: Millis,
+        settings: &DeliverySettings,
+    ) {
         let is_available = |change: &&StateBatch| change.delivery_state == AVAILABLE;
         for change in changes.iter().filter(is_available).filter(|_| settings.retry_ms > 0) {
             let records = Span::new(change.first_offset, change.last_offset);
@@ -55,7 +60,7 @@ impl Machine {
     }
 
     /// Adds the records that were read, until as many are in flight as may be.
-    fn look_ahead(&mut self, fetched: &[FetchedBatch], settings: &Settings) {
+    fn look_ahead(&mut self, fetched: &[FetchedBatch], settings: &DeliverySettings) {
         for batch in fetched {
             if batch.last < self.next {
                 continue;

@@ -20,7 +20,7 @@ const WITH_DEAD_LETTERS: i16 = 2;
 
 /// The settings of a share group. They may change at any time, and then hold for the next decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Settings {
+pub(super) struct DeliverySettings {
     /// `share.record.lock.duration.ms`: how long a member may hold a record.
     pub(super) lock_ms: i32,
     /// `share.delivery.count.limit`: how often a record is delivered at most.
@@ -39,7 +39,7 @@ pub(super) struct Settings {
     pub(super) has_selection: bool,
 }
 
-impl Settings {
+impl DeliverySettings {
     /// The time at which a lock ends that begins now.
     pub(super) fn lock_end(&self, now: Millis) -> Millis {
         now.saturating_add(Millis::from(self.lock_ms))
@@ -72,7 +72,7 @@ impl Settings {
     }
 }
 
-impl Default for Settings {
+impl Default for DeliverySettings {
     /// Kafka's defaults.
     fn default() -> Self {
         Self::new(&ShareSettings::default(), false)
@@ -80,40 +80,40 @@ impl Default for Settings {
 }
 
 /// The sources of settings, and the settings that were made of them.
-struct Known {
+struct CachedSettings {
     config: Arc<Config>,
     own: Option<Arc<ConfigMap>>,
-    settings: Settings,
+    settings: DeliverySettings,
     selection: Option<Arc<Selection>>,
 }
 
 /// The present settings of one group, made anew only when their sources have changed.
 #[derive(Default)]
-pub(super) struct LiveSettings(Mutex<Option<Known>>);
+pub(super) struct LiveSettings(Mutex<Option<CachedSettings>>);
 
 impl LiveSettings {
     /// The settings of `group` at this moment.
-    pub(super) fn now(&self, node: &Surroundings, group: &str) -> Settings {
+    pub(super) fn now(&self, node: &Surroundings, group: &str) -> DeliverySettings {
         let (config, image) = (node.config.load_full(), node.image.load());
         let own = image.configs.get(ResourceType::GROUP, group);
         let has_dead_letters = node.letters.is_some() && has_queue(&image, own);
-        let is_same = |known: &Known| {
-            Arc::ptr_eq(&known.config, &config)
-                && known.own.as_ref().map(Arc::as_ptr) == own.map(Arc::as_ptr)
-                && known.settings.has_dead_letters == has_dead_letters
+        let is_same = |cached: &CachedSettings| {
+            Arc::ptr_eq(&cached.config, &config)
+                && cached.own.as_ref().map(Arc::as_ptr) == own.map(Arc::as_ptr)
+                && cached.settings.has_dead_letters == has_dead_letters
         };
-        let mut known = self.0.lock();
-        if let Some(known) = known.as_ref().filter(|known| is_same(known)) {
-            return known.settings;
+        let mut cached = self.0.lock();
+        if let Some(cached) = cached.as_ref().filter(|cached| is_same(cached)) {
+            return cached.settings;
         }
         let group = ShareSettings::of(&config).of_group(&image, group);
-        let mut settings = Settings::new(&group, has_dead_letters);
+        let mut settings = DeliverySettings::new(&group, has_dead_letters);
         if let Some(own) = own {
             settings = settings.with(own);
         }
         let selection = own.and_then(|own| Selection::of(own)).map(Arc::new);
         settings.has_selection = selection.is_some();
-        *known = Some(Known { config, own: own.cloned(), settings, selection });
+        *cached = Some(CachedSettings { config, own: own.cloned(), settings, selection });
         settings
     }
 

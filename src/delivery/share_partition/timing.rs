@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::machine::Freed;
 use super::partition::{SharePartition, SharedState};
-use super::settings::Settings;
+use super::settings::DeliverySettings;
 use super::writes::Write;
 use crate::types::Millis;
 use crate::wire::messages::write_share_group_state::StateBatch;
@@ -17,7 +17,7 @@ impl SharePartition {
         self: &Arc<Self>,
         state: &mut SharedState,
         now: Millis,
-        settings: &Settings,
+        settings: &DeliverySettings,
     ) {
         let log_start = self.replica.open_view().map_or(0, |view| view.log_start_offset());
         let is_due = state.machine.runs.next_end().is_some_and(|end| end <= now);
@@ -41,7 +41,7 @@ impl SharePartition {
         state: &mut SharedState,
         freed: Freed,
         now: Millis,
-        settings: &Settings,
+        settings: &DeliverySettings,
     ) {
         state.machine.rest(&freed.changes, now, settings);
         self.watch_locks(state);

@@ -109,7 +109,7 @@ impl Machine {
         let config_records = self.topic_config_records(&topic.name, &overrides)?;
         let partitions = self.new_partitions(topic)?;
         debug_assert!(!partitions.is_empty(), "{} would have no partitions", topic.name);
-        permits.take(partitions.len())?;
+        permits.charge(partitions.len())?;
         let topic_id = self.new_topic_id();
         let configs = shown.of(&overrides, || self.effective_topic_configs(&overrides));
         let result = created(topic, topic_id, configs, &partitions);

@@ -69,7 +69,7 @@ impl Machine {
         // In the order of their ids. A topic is deleted or refused as a whole.
         doomed.retain(|&id, name| {
             let partitions = self.topic_by_id(id).map_or(0, |topic| topic.partitions.len());
-            let refusal = permits.take(partitions).err();
+            let refusal = permits.charge(partitions).err();
             responses.extend(refusal.iter().map(|error| DeletableTopicResult {
                 error_message: error.message.clone(),
                 ..deleted(Some(name.clone()), id, error.code)
@@ -153,7 +153,7 @@ impl Machine {
             None => self.grown_partitions(additional, factor)?,
         };
         // The quota comes last, so that a topic that is refused for another reason costs nothing.
-        permits.take(partitions.len())?;
+        permits.charge(partitions.len())?;
         let record = |(index, new)| self.partition_record(topic_id, index, new);
         Ok((first..).zip(&partitions).map(record).collect())
     }

@@ -96,7 +96,7 @@ impl<M: Machine> ShardSpec<M> {
 }
 
 /// Replies and deletions that wait for the records on which they rely.
-pub(super) enum Held<M: Machine> {
+pub(super) enum Deferred<M: Machine> {
     /// Replies to requests.
     Replies(Vec<(Ticket, M::Reply)>),
     /// The reply to the request to write a marker.
@@ -108,7 +108,7 @@ pub(super) enum Held<M: Machine> {
 struct Parked<M: Machine> {
     /// All records before this offset must be committed first.
     after: Offset,
-    held: Held<M>,
+    held: Deferred<M>,
 }
 
 /// Something for the shard to do.
@@ -293,7 +293,7 @@ impl<M: Machine> Shard<M> {
             self.timers.set(timer, at.map(|at| at.saturating_sub(ahead_ms)));
         }
         if let Some(offset) = redundant_before {
-            self.hold(Held::Prune(offset));
+            self.hold(Deferred::Prune(offset));
         }
         if let Some(transaction) = transaction.filter(|_| !records.is_empty()) {
             self.set_alarm(ctx);
@@ -304,13 +304,13 @@ impl<M: Machine> Shard<M> {
         }
         // This includes decisions without records: their replies may depend on records that are not committed yet.
         if !replies.is_empty() {
-            self.hold(Held::Replies(replies));
+            self.hold(Deferred::Replies(replies));
         }
         self.set_alarm(ctx);
     }
 
     /// Holds something back until everything that is written so far is committed.
-    pub(super) fn hold(&mut self, held: Held<M>) {
+    pub(super) fn hold(&mut self, held: Deferred<M>) {
         if self.committed >= self.next_offset {
             return self.release(held);
         }
@@ -321,12 +321,12 @@ impl<M: Machine> Shard<M> {
         self.parked.push_back(Parked { after: self.next_offset, held });
     }
 
-    pub(super) fn release(&mut self, held: Held<M>) {
+    pub(super) fn release(&mut self, held: Deferred<M>) {
         match held {
-            Held::Replies(replies) => self.answer(replies),
+            Deferred::Replies(replies) => self.answer(replies),
             // The caller may have given up; nobody needs to know.
-            Held::End(reply, result) => drop(reply.send(result)),
-            Held::Prune(offset) => self.prune(offset),
+            Deferred::End(reply, result) => drop(reply.send(result)),
+            Deferred::Prune(offset) => self.prune(offset),
         }
     }
 

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::RecvError;
 
-use super::actor::{Held, Shard, Work};
+use super::actor::{Deferred, Shard, Work};
 use super::machine::{Machine, StoredRecord, Ticket, Transaction};
 use crate::config::TimestampType;
 use crate::error::ErrorCode;
@@ -143,7 +143,7 @@ impl<M: Machine> Shard<M> {
                     replies.iter_mut().for_each(|(_, reply)| M::append_refused(reply, code));
                 }
             }
-            Held::Replies(replies)
+            Deferred::Replies(replies)
         });
     }
 
@@ -151,7 +151,7 @@ impl<M: Machine> Shard<M> {
     pub(super) fn end_transaction(&mut self, order: EndTransaction, ctx: &mut Context<Self>) {
         let EndTransaction { end, reply } = order;
         if !self.spec.replica.has_enough_in_sync() {
-            return self.release(Held::End(reply, Err(ErrorCode::NotEnoughReplicas)));
+            return self.release(Deferred::End(reply, Err(ErrorCode::NotEnoughReplicas)));
         }
         let (append, answer) = end.append(&self.spec.replica, self.spec.clock.now());
         let append = Append { voucher: Voucher::Waived, ..append };
@@ -159,7 +159,7 @@ impl<M: Machine> Shard<M> {
             if let (Ok(_), Some(machine)) = (outcome, shard.machine()) {
                 machine.end_transaction(end.producer_id, end.is_committed);
             }
-            Held::End(reply, outcome.map(drop))
+            Deferred::End(reply, outcome.map(drop))
         });
     }
 
@@ -171,7 +171,7 @@ impl<M: Machine> Shard<M> {
         append: Append,
         answer: oneshot::Receiver<AppendResult>,
         ctx: &mut Context<Self>,
-        then: impl FnOnce(&mut Self, Result<Offset, ErrorCode>) -> Held<M> + 'static,
+        then: impl FnOnce(&mut Self, Result<Offset, ErrorCode>) -> Deferred<M> + 'static,
     ) {
         let (written, place) = oneshot::channel();
         if self.send(Append { written: Some(written), ..append }).is_err() {

@@ -105,7 +105,7 @@ async fn write(
     mut cluster: Option<Cluster>,
 ) -> (Option<Cluster>, Result<(), ClientError>) {
     loop {
-        let events = spec.audit.take(BATCH_MAX);
+        let events = spec.audit.next_batch(BATCH_MAX);
         let Some(last) = events.last().map(|event| event.timestamp) else {
             return (cluster, Ok(()));
         };

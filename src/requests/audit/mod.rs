@@ -122,7 +122,7 @@ impl Audit {
     }
 
     /// The first events, as many as fit into one batch: a topic would refuse a longer one again and again.
-    fn take(&self, max: usize) -> Vec<Event> {
+    fn next_batch(&self, max: usize) -> Vec<Event> {
         let mut waiting = self.waiting.lock();
         let mut bytes = 0;
         let fits = |event: &&Event| {
@@ -162,7 +162,7 @@ mod tests {
             audit.record(Event { resource: "ö".repeat(5_000), ..Event::default() });
         }
         assert_eq!(audit.dropped(), 5);
-        let taken = audit.take(10);
+        let taken = audit.next_batch(10);
         assert!(taken.iter().all(|event| event.resource.capacity() <= TEXT_BYTES_MAX));
         audit.put_back(taken);
         assert_eq!(audit.waiting.lock().len(), WAITING_MAX);
@@ -176,7 +176,7 @@ mod tests {
             let (client_id, resource) = (text.clone(), text.clone());
             audit.record(Event { client_id, resource, ..Event::default() });
         }
-        let taken = audit.take(500);
+        let taken = audit.next_batch(500);
         let json = serde_json::to_vec(&taken).expect("events are texts and numbers");
         assert!(!taken.is_empty() && json.len() <= TAKEN_BYTES_MAX, "{}", json.len());
     }

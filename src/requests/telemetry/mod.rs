@@ -137,7 +137,7 @@ impl Telemetry {
         let points = otlp::decode(&unpacked).ok_or(ErrorCode::InvalidRecord)?;
         // Kept for as long as Kafka remembers a client.
         let keep_until = now + (3 * interval_ms).max(60_000);
-        self.state.lock().series.take(client, points, keep_until);
+        self.state.lock().series.store(client, points, keep_until);
         Ok(())
     }
 

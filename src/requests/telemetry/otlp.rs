@@ -45,7 +45,7 @@ impl<'a> Fields<'a> {
         None
     }
 
-    fn take(&mut self, count: usize) -> Option<&'a [u8]> {
+    fn read_bytes(&mut self, count: usize) -> Option<&'a [u8]> {
         let (taken, rest) = self.0.split_at_checked(count)?;
         self.0 = rest;
         Some(taken)
@@ -55,12 +55,12 @@ impl<'a> Fields<'a> {
         let key = self.varint()?;
         let field = match key & 7 {
             0 => Field::Varint(self.varint()?),
-            1 => Field::Fixed64(u64::from_le_bytes(*self.take(8)?.first_chunk()?)),
+            1 => Field::Fixed64(u64::from_le_bytes(*self.read_bytes(8)?.first_chunk()?)),
             2 => {
                 let length = usize::try_from(self.varint()?).ok()?;
-                Field::Bytes(self.take(length)?)
+                Field::Bytes(self.read_bytes(length)?)
             }
-            5 => Field::Fixed64(u64::from(u32::from_le_bytes(*self.take(4)?.first_chunk()?))),
+            5 => Field::Fixed64(u64::from(u32::from_le_bytes(*self.read_bytes(4)?.first_chunk()?))),
             _ => return None,
         };
         Some((key >> 3, field))

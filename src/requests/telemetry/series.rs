@@ -15,7 +15,7 @@ struct Key {
 }
 
 #[derive(Debug)]
-struct Held {
+struct StoredSeries {
     client_id: String,
     software: String,
     value: f64,
@@ -28,7 +28,7 @@ struct Held {
 #[derive(Debug)]
 pub(super) struct Series {
     max: usize,
-    held: BTreeMap<Key, Held>,
+    held: BTreeMap<Key, StoredSeries>,
 }
 
 impl Series {
@@ -37,7 +37,7 @@ impl Series {
     }
 
     /// Stores the metrics of a client. Series beyond the limit are dropped.
-    pub(super) fn take(&mut self, client: &Client<'_>, points: Vec<Point>, keep_until: Millis) {
+    pub(super) fn store(&mut self, client: &Client<'_>, points: Vec<Point>, keep_until: Millis) {
         if client.client_id.len() > TEXT_BYTES_MAX {
             return;
         }
@@ -49,7 +49,7 @@ impl Series {
                 held.keep_until = keep_until;
             } else if self.held.len() < self.max {
                 let (software, version) = client.software;
-                let held = Held {
+                let held = StoredSeries {
                     client_id: client.client_id.to_owned(),
                     software: format!("{software} {version}"),
                     value,

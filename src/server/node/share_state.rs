@@ -20,7 +20,7 @@ use crate::share_coordinator::machine::ShareMachine;
 use crate::share_coordinator::network::{CreateTopic, Network};
 use crate::share_coordinator::persister::Persister;
 use crate::share_coordinator::service::ShareCoordinator;
-use crate::share_coordinator::settings::Settings;
+use crate::share_coordinator::settings::ShareStateSettings;
 use crate::share_partition::registry::{SharePartitions, Surroundings};
 use crate::types::{NodeId, SHARE_TOPIC};
 
@@ -32,7 +32,7 @@ pub(super) fn coordinator(
 ) -> ShareCoordinator {
     ShareCoordinator {
         shards: Shards::default(),
-        settings: live_settings(current, Settings::of),
+        settings: live_settings(current, ShareStateSettings::of),
         clock: clock.clone(),
         metrics: metrics.share_state.clone(),
     }

@@ -57,8 +57,8 @@ pub(super) fn fetch_sessions(config: &Config) -> FetchSessions {
 }
 
 /// The windows over which quotas are measured.
-pub(super) fn quota_settings(config: &Config) -> quota::Settings {
-    quota::Settings {
+pub(super) fn quota_settings(config: &Config) -> quota::QuotaSettings {
+    quota::QuotaSettings {
         clients: (config.quota_window_num(), config.quota_window_size_seconds()),
         controller: (
             config.controller_quota_window_num(),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use super::super::machine::ShareMachine;
 use super::super::memory::{Topics, create};
 use super::super::request::{Operation, ShareReply, ShareRequest};
-use super::super::settings::Settings;
+use super::super::settings::ShareStateSettings;
 use super::super::state::SharePartition;
 use crate::coordinator::testing::Shard;
 use crate::error::ErrorCode;
@@ -167,7 +167,7 @@ fn leaders_read_what_was_written() {
     let only = std::env::var("SEED").ok().and_then(|seed| seed.parse().ok());
     for seed in only.map_or(0..60, |seed: u64| seed..seed + 1) {
         println!("SEED={seed}");
-        let settings = Settings { updates_max: 5, ..Default::default() };
+        let settings = ShareStateSettings { updates_max: 5, ..Default::default() };
         let mut shard = Shard::begin(Topics::none(settings));
         create(&mut shard, TOPIC, 3);
         let mut history = History { shard, models: BTreeMap::new(), dice: Random::new(seed) };

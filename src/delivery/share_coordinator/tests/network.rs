@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use super::super::network::{CreateTopic, Network};
 use super::super::persister::Persister;
 use super::super::service::ShareCoordinator;
-use super::super::settings::Settings;
+use super::super::settings::ShareStateSettings;
 use crate::client::testing;
 use crate::clock::Clock;
 use crate::coordinator::peers::Peers;
@@ -42,7 +42,7 @@ fn persister(address: &str) -> Persister {
     });
     let here = ShareCoordinator {
         shards: Shards::default(),
-        settings: Arc::new(Settings::default),
+        settings: Arc::new(ShareStateSettings::default),
         clock: Clock::System,
         metrics: Arc::default(),
     };

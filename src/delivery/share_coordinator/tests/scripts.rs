@@ -11,7 +11,7 @@ use super::super::batches::Batch;
 use super::super::memory::{Topics, change, create};
 use super::super::records::{self, Entry};
 use super::super::request::{Operation, ShareReply, ShareRequest};
-use super::super::settings::Settings;
+use super::super::settings::ShareStateSettings;
 use super::super::state::SharePartition;
 use crate::coordinator::testing::{BEGIN, Shard};
 use crate::metadata::Image;
@@ -119,7 +119,7 @@ fn reply(reply: &ShareReply) -> String {
 
 impl Script {
     fn new() -> Self {
-        let settings = Settings { updates_max: 3, ..Default::default() };
+        let settings = ShareStateSettings { updates_max: 3, ..Default::default() };
         Self { shard: Shard::begin(Topics::none(settings)), shown: 0 }
     }
 

@@ -4,14 +4,14 @@ use super::super::machine::Machine;
 use super::super::request::{AcknowledgementBatch, AcquireOrder, FetchedBatch};
 use super::super::rule::Committed;
 use super::super::runs::Span;
-use super::super::settings::Settings;
+use super::super::settings::DeliverySettings;
 
 /// Half a million records, of which hundreds of members have kept one in a hundred.
 #[test]
 fn records_that_are_done_cost_nothing() {
     const BATCH: i64 = 1_000;
     const KEPT: i64 = 100;
-    let settings = Settings { in_flight_max: i64::MAX, ..Settings::default() };
+    let settings = DeliverySettings { in_flight_max: i64::MAX, ..DeliverySettings::default() };
     let (mut machine, _) = Machine::load(0, &[], &settings).expect("nothing is stored");
     for round in 0..500 {
         let member = format!("member {round}");

@@ -10,7 +10,7 @@ use super::super::machine::{DeadLetter, Machine};
 use super::super::request::{AcknowledgementBatch, AcquireOrder, FetchedBatch};
 use super::super::rule::{Committed, Rule, Verdict};
 use super::super::runs::Span;
-use super::super::settings::Settings;
+use super::super::settings::DeliverySettings;
 use crate::random::Random;
 use crate::types::{Millis, Offset};
 use crate::wire::messages::read_share_group_state::StateBatch as StoredBatch;
@@ -90,7 +90,7 @@ impl Rule for Delays<'_> {
 
 struct World {
     dice: Random,
-    settings: Settings,
+    settings: DeliverySettings,
     now: Millis,
     machine: Machine,
     stored: Stored,
@@ -110,13 +110,13 @@ struct World {
 impl World {
     fn new(seed: u64) -> Self {
         let mut dice = Random::new(seed);
-        let settings = Settings {
+        let settings = DeliverySettings {
             lock_ms: 1_000,
             deliveries_max: 2 + dice.below(4) as i16,
             in_flight_max: 20 + dice.below(60) as i64,
             may_renew: true,
             has_dead_letters: dice.below(2) == 0,
-            ..Settings::default()
+            ..DeliverySettings::default()
         };
         let (mut log, mut next) = (Vec::new(), dice.below(5) as i64);
         while log.len() < 40 {

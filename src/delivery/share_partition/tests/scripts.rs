@@ -11,7 +11,7 @@ use super::super::machine::{DeadLetter, Machine};
 use super::super::request::{AcknowledgementBatch, AcquireOrder, FetchedBatch};
 use super::super::rule::Committed;
 use super::super::runs::{Run, Span, State};
-use super::super::settings::Settings;
+use super::super::settings::DeliverySettings;
 use crate::testing::{Outcome, named, number, scripts, word};
 use crate::types::Millis;
 use crate::wire::messages::read_share_group_state::StateBatch as StoredBatch;
@@ -19,7 +19,7 @@ use crate::wire::messages::write_share_group_state::StateBatch;
 
 struct Script {
     machine: Machine,
-    settings: Settings,
+    settings: DeliverySettings,
     now: Millis,
     /// The changes that are being stored, by request.
     storing: Vec<Vec<StateBatch>>,
@@ -27,7 +27,7 @@ struct Script {
 
 impl Script {
     fn new() -> Self {
-        let settings = Settings::default();
+        let settings = DeliverySettings::default();
         let (machine, _) = Machine::load(0, &[], &settings).expect("nothing is stored");
         Self { machine, settings, now: 0, storing: Vec::new() }
     }

@@ -78,7 +78,8 @@ fn show_one(reply: &GroupReply) -> String {
         GroupReply::CommitOffsets(reply) => {
             let topics = reply.topics.iter();
             let each = topics.flat_map(|topic| topic.partitions.iter().map(move |p| (topic, p)));
-            let shown = each.map(|(topic, p)| told(&topic.name, p.partition_index, p.error_code));
+            let shown =
+                each.map(|(topic, p)| show_result(&topic.name, p.partition_index, p.error_code));
             format!("commit{}", shown.collect::<String>())
         }
         GroupReply::CommitInTransaction(reply) => format!("commit in transaction {reply:?}"),
@@ -86,14 +87,15 @@ fn show_one(reply: &GroupReply) -> String {
         GroupReply::DeleteOffsets(reply) => {
             let topics = reply.topics.iter();
             let each = topics.flat_map(|topic| topic.partitions.iter().map(move |p| (topic, p)));
-            let shown = each.map(|(topic, p)| told(&topic.name, p.partition_index, p.error_code));
+            let shown =
+                each.map(|(topic, p)| show_result(&topic.name, p.partition_index, p.error_code));
             format!("delete-offsets {}{}", code(reply.error_code), shown.collect::<String>())
         }
     }
 }
 
 /// The result for one partition.
-fn told(topic: &str, partition: i32, error_code: i16) -> String {
+fn show_result(topic: &str, partition: i32, error_code: i16) -> String {
     format!(" {topic}-{partition}={}", code(error_code))
 }
 

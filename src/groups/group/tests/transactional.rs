@@ -60,7 +60,7 @@ fn code_of(reply: &GroupReply) -> ErrorCode {
 }
 
 /// Applies the records of a decision, as the actor does after the append.
-fn take(machine: &mut GroupMachine, decision: &Decision<GroupMachine>, from: i64) {
+fn apply_records(machine: &mut GroupMachine, decision: &Decision<GroupMachine>, from: i64) {
     let transaction = decision.transaction.expect("it is part of a transaction");
     assert_eq!((transaction.producer_id, transaction.producer_epoch), (PRODUCER, 3));
     for (record, offset) in decision.records.iter().zip(from..) {
@@ -95,13 +95,13 @@ fn offsets_count_when_their_transaction_is_committed() {
     let mut machine = machine();
     let decision = commit(&mut machine, 5, -1);
     assert_eq!(code_of(&decision.replies[0].1), ErrorCode::None);
-    take(&mut machine, &decision, 0);
+    apply_records(&mut machine, &decision, 0);
     assert_eq!(fetch(&mut machine, true), Err(ErrorCode::UnstableOffsetCommit));
     assert_eq!(fetch(&mut machine, false), Ok(-1));
     machine.end_transaction(PRODUCER, true);
     assert_eq!(fetch(&mut machine, true), Ok(5));
     let decision = commit(&mut machine, 9, -1);
-    take(&mut machine, &decision, 2);
+    apply_records(&mut machine, &decision, 2);
     machine.end_transaction(PRODUCER, false);
     assert_eq!(fetch(&mut machine, true), Ok(5));
 }

@@ -10,14 +10,14 @@ use crate::types::TopicId;
 
 const VECTORS: &str = include_str!("assignments.txt");
 
-struct Line<'a> {
+struct MemberVector<'a> {
     id: &'a str,
     instance_id: Option<&'a str>,
     topics: Vec<TopicId>,
     wanted: Target,
 }
 
-fn line<'a>(text: &'a str, topics: &[(TopicId, i32)]) -> Line<'a> {
+fn line<'a>(text: &'a str, topics: &[(TopicId, i32)]) -> MemberVector<'a> {
     let words: Vec<&str> = text.split_whitespace().collect();
     let mut wanted = Target::new();
     for part in words[3].split('+').filter(|part| *part != "-") {
@@ -25,7 +25,7 @@ fn line<'a>(text: &'a str, topics: &[(TopicId, i32)]) -> Line<'a> {
         let partitions = partitions.split('.').map(|id| id.parse().unwrap()).collect();
         wanted.insert(topics[topic.parse::<usize>().unwrap()].0, partitions);
     }
-    Line {
+    MemberVector {
         id: words[0],
         instance_id: Some(words[1]).filter(|instance| *instance != "-"),
         topics: words[2].bytes().map(|digit| topics[usize::from(digit - b'0')].0).collect(),
@@ -57,7 +57,7 @@ fn check(assignor: Assignor, is_homogeneous: bool, group: &Group<'_>, before: &s
 
 struct Group<'a> {
     topics: Vec<(TopicId, i32)>,
-    lines: Vec<Line<'a>>,
+    lines: Vec<MemberVector<'a>>,
     current: HashMap<String, Target>,
 }
 

@@ -138,14 +138,14 @@ impl Classic {
             _ => None,
         });
         match reply {
-            Some(reply) if reply.error_code == 0 => self.take(&reply.assignment),
+            Some(reply) if reply.error_code == 0 => self.accept_assignment(&reply.assignment),
             Some(reply) => self.hear(reply.error_code),
             // The leader of the classic group has not sent assignments yet, so this client retries.
             None => {}
         }
     }
 
-    fn take(&mut self, assignment: &Bytes) {
+    fn accept_assignment(&mut self, assignment: &Bytes) {
         let given: BTreeSet<_> = partitions(assignment).collect();
         // Revoked partitions are reported by rejoining.
         let keeps_all = self.owned.is_subset(&given);
