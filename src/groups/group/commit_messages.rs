@@ -141,3 +141,38 @@ commit_messages!(OffsetCommitRequest =>
     OffsetCommitResponse, OffsetCommitResponseTopic, OffsetCommitResponsePartition);
 commit_messages!(TxnOffsetCommitRequest =>
     TxnOffsetCommitResponse, TxnOffsetCommitResponseTopic, TxnOffsetCommitResponsePartition);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::messages::offset_commit::{
+        OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+    };
+
+    #[test]
+    fn refused_partitions_leave_the_request_and_join_their_topic_in_the_response() {
+        let mut known = TopicImage::new("known", TopicId::ONE);
+        known.partitions.insert(0, Default::default());
+        let partition = |partition_index| OffsetCommitRequestPartition {
+            partition_index,
+            ..Default::default()
+        };
+        let topic = |name: &str| OffsetCommitRequestTopic {
+            name: name.into(),
+            partitions: vec![partition(0), partition(1)],
+            ..Default::default()
+        };
+        let topics = vec![topic("known"), topic("denied")];
+        let mut request = OffsetCommitRequest { topics, ..Default::default() };
+        let denied = ErrorCode::TopicAuthorizationFailed;
+        let mut response = request
+            .remove_refused(|name, _| if name == "known" { Ok(&known) } else { Err(denied) });
+        assert!(request.offsets().map(|sent| (sent.topic, sent.partition)).eq([("known", 0)]));
+        assert_eq!(request.topics.len(), 1);
+
+        response.merge(request.refused(ErrorCode::None));
+        assert!(response.topics.iter().map(|topic| &topic.name).eq(["known", "denied"]));
+        let codes = [ErrorCode::UnknownTopicOrPartition, ErrorCode::None, denied, denied];
+        assert!(response.codes().map(|code| *code).eq(codes.map(ErrorCode::code)));
+    }
+}
