@@ -55,15 +55,13 @@ impl fmt::Debug for TokenSettings {
 impl TokenSettings {
     /// The settings of this configuration.
     pub fn new(config: &Config) -> Self {
-        let number =
-            |key: &str| config.get(key).and_then(|text| text.parse().ok()).unwrap_or(Millis::MAX);
-        let key = config.get("delegation.token.secret.key").map(Arc::from);
-        let interval = number("delegation.token.expiry.check.interval.ms");
+        let key = config.delegation_token_secret_key().map(Arc::from);
+        let interval = config.delegation_token_expiry_check_interval_ms();
         Self {
             check_interval_ms: key.is_some().then_some(interval),
             key,
-            life_max_ms: number("delegation.token.max.lifetime.ms"),
-            renewal_ms: number("delegation.token.expiry.time.ms"),
+            life_max_ms: config.delegation_token_max_lifetime_ms(),
+            renewal_ms: config.delegation_token_expiry_time_ms(),
         }
     }
 

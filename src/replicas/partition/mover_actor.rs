@@ -31,8 +31,6 @@ use crate::log::view::PartitionView;
 use crate::supervision::{DeathWatch, Port, Stop};
 use crate::types::{Millis, TopicIdPartition, TopicPartition, Uuid};
 
-/// The bytes per second for all moves together. Only a dynamic setting.
-const RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 /// The time before a failed move is repeated.
 const BACKOFF: Duration = Duration::from_secs(10);
 /// The longest sleep for the rate: a cancelled move ends after that.
@@ -325,8 +323,7 @@ impl Copying {
     }
 
     fn rate(&self) -> i64 {
-        let rate = self.spec.config.load().get(RATE);
-        rate.and_then(|rate| rate.trim().parse().ok()).unwrap_or(i64::MAX)
+        self.spec.config.load().replica_alter_log_dirs_io_max_bytes_per_second()
     }
 
     /// Sleeps if the rate asks for it. True if more than one sleep is needed.

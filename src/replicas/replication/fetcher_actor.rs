@@ -22,7 +22,7 @@ use super::link::Link;
 use super::machine::Machine;
 use super::messages::{EARLIEST, Follower, LATEST, range_of};
 use super::position::{Failure, Followed, Job, LeaderRange, Position, Task};
-use super::quota::{self, FOLLOWER_RATE, ReplicationQuota};
+use super::quota::{self, ReplicationQuota};
 use super::targets::{FetcherId, Target};
 use super::{evicting, follower_log};
 use crate::client::{ClientError, Connection, Route};
@@ -301,7 +301,7 @@ fn pause_after(spec: &FetcherSpec, replica: &Replica, bytes: usize) -> Millis {
     if !quota::names(throttled, replica.name.partition, config.node_id()) {
         return 0;
     }
-    let rate = quota::rate(&config, FOLLOWER_RATE);
+    let rate = config.follower_replication_throttled_rate();
     spec.quota.spend(bytes, rate, spec.clock.monotonic()).min(PAUSE_MAX_MS)
 }
 

@@ -4,19 +4,8 @@
 
 use parking_lot::Mutex;
 
-use crate::config::Config;
 use crate::partition::throttle::Throttle;
 use crate::types::{Millis, NodeId, PartitionId};
-
-/// The rate for all replicas together that a broker sends to followers. Both rates are only dynamic settings.
-pub const LEADER_RATE: &str = "leader.replication.throttled.rate";
-/// The rate for all replicas together that a broker follows.
-pub const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
-
-/// The present value of one of the rates, in bytes per second.
-pub fn rate(config: &Config, name: &str) -> i64 {
-    config.get(name).and_then(|rate| rate.trim().parse().ok()).unwrap_or(i64::MAX)
-}
 
 /// The bytes of the throttled replicas on one side, which the rate pays off.
 #[derive(Debug, Default)]

@@ -12,6 +12,7 @@ use bytes::Bytes;
 
 use super::auto_create::wait_until_known;
 use super::context::Context;
+use crate::config::{Config, LogConfig};
 use crate::controller::internal_topics::new_topic;
 use crate::coordinator::peers::Peers;
 use crate::error::ErrorCode;
@@ -29,10 +30,6 @@ use crate::wire::records::{BatchHeader, split};
 const ALLOWED: &str = "errors.deadletterqueue.group.enable";
 /// The group's setting that asks for keys and values.
 const COPIES: &str = "errors.deadletterqueue.copy.record.enable";
-/// The broker's setting that lets it create queues.
-const CREATES: &str = "errors.deadletterqueue.auto.create.topics.enable";
-/// The broker's setting for the names of queues, with its default.
-const PREFIX: (&str, &str) = ("errors.deadletterqueue.topic.name.prefix", "dlq.");
 
 /// How often a batch of letters is sent at most.
 const ATTEMPTS: u32 = 5;
@@ -139,14 +136,14 @@ async fn queue(context: &Context, letters: &DeadLetters) -> Result<Queue, ErrorC
     let image = context.image();
     let topic = group_setting(&image, letters, DEAD_LETTER_TOPIC).unwrap_or_default().to_owned();
     let config = context.config.load_full();
-    let prefix = config.get(PREFIX.0).unwrap_or_else(|| PREFIX.1.to_owned());
-    if topic.is_empty() || topic.starts_with("__") || !topic.starts_with(&prefix) {
+    let prefix = config.dead_letter_topic_name_prefix();
+    if topic.is_empty() || topic.starts_with("__") || !topic.starts_with(prefix) {
         return Err(ErrorCode::InvalidConfig);
     }
-    if let Some(found) = find(&image, letters, &topic, config.message_max_bytes())? {
+    if let Some(found) = find(&image, letters, &topic, &config)? {
         return Ok(found);
     }
-    if config.get(CREATES).is_none_or(|creates| !creates.eq_ignore_ascii_case("true")) {
+    if !config.dead_letter_auto_create_topics_enable() {
         return Err(ErrorCode::InvalidConfig);
     }
     let mut wanted = new_topic(&config, &topic);
@@ -160,7 +157,7 @@ async fn queue(context: &Context, letters: &DeadLetters) -> Result<Queue, ErrorC
     let asker = context.own_request(CREATE.0, CREATE.1);
     context.controller.send_with(request, asker).await?;
     wait_until_known(context, std::iter::once(&topic)).await;
-    let found = find(&context.image(), letters, &topic, config.message_max_bytes())?;
+    let found = find(&context.image(), letters, &topic, &config)?;
     found.ok_or(ErrorCode::UnknownTopicOrPartition)
 }
 
@@ -173,22 +170,19 @@ fn find(
     image: &Image,
     letters: &DeadLetters,
     topic: &str,
-    bytes_max: i32,
+    config: &Config,
 ) -> Result<Option<Queue>, ErrorCode> {
     let Some(found) = image.topics.by_name(topic) else { return Ok(None) };
-    let setting = |name| image.configs.value(ResourceType::TOPIC, topic, name).map(str::trim);
-    if setting(ALLOWED).is_none_or(|allowed| !allowed.eq_ignore_ascii_case("true")) {
-        return Err(ErrorCode::InvalidConfig);
-    }
+    let settings = image.configs.topic(topic).map(|own| LogConfig::lenient(config, own));
+    let settings = settings.filter(|one| one.takes_dead_letters).ok_or(ErrorCode::InvalidConfig)?;
     let count = i32::try_from(found.partitions.len()).unwrap_or(i32::MAX).max(1);
     let partition = letters.id.partition % count;
     let leader = found.partition(partition).and_then(|registration| registration.leader());
-    let own_max = setting("max.message.bytes").and_then(|max| max.parse().ok());
     Ok(Some(Queue {
         topic: topic.to_owned(),
         place: TopicIdPartition { topic_id: found.id, partition },
         leader: leader.ok_or(ErrorCode::LeaderNotAvailable)?,
-        bytes_max: usize::try_from(own_max.unwrap_or(bytes_max)).unwrap_or(0),
+        bytes_max: usize::try_from(settings.max_message_bytes).unwrap_or(0),
     }))
 }
 

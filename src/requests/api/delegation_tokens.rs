@@ -123,7 +123,7 @@ pub(crate) async fn describe(
     call: Call,
     request: DescribeDelegationTokenRequest,
 ) -> DescribeDelegationTokenResponse {
-    let key = call.context.config.load().get("delegation.token.secret.key");
+    let key = call.context.config.load().delegation_token_secret_key().map(str::to_owned);
     let key = check_client(&call).and(key.ok_or(ErrorCode::DelegationTokenAuthDisabled));
     let key = match key {
         Ok(key) => key,

@@ -10,7 +10,7 @@ use crate::broker::in_sync_actor::Propose;
 use crate::error::ErrorCode;
 use crate::partition::machine::{Progress, SessionPlace};
 use crate::partition::replica::Replica;
-use crate::replication::quota::{self, LEADER_RATE};
+use crate::replication::quota;
 use crate::types::{Millis, NONE, NodeId};
 
 /// So much of the rate may be used in advance: else a response would have records of one partition only, and a distant
@@ -111,7 +111,7 @@ fn leader_rate(call: &Call, replica: &Replica) -> Option<i64> {
     // Most topics have no such list.
     let is_throttled = !throttled.is_empty()
         && quota::names(throttled, replica.name.partition, call.context.node_id);
-    is_throttled.then(|| quota::rate(&call.context.config.load(), LEADER_RATE))
+    is_throttled.then(|| call.context.config.load().leader_replication_throttled_rate())
 }
 
 #[cfg(test)]

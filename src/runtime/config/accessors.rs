@@ -6,7 +6,7 @@
 //! and checks its type and whether it may be missing; what is left at run time is a read at an index. So the `expect`s
 //! below cannot fail: a value was parsed as its key's type, and a key that has a default has a value.
 
-use super::keys::{Kind, setting_index};
+use super::keys::{Fallback, Kind, QUOTA, rate_index, setting_index};
 use super::server::Config;
 use super::value::Value;
 
@@ -27,6 +27,8 @@ macro_rules! accessors {
     (@body $self:ident maybe_text $key:literal) => { $self.text(const { setting_index($key, Kind::String, true) }) };
     (@body $self:ident maybe_class $key:literal) => { $self.text(const { setting_index($key, Kind::Class, true) }) };
     (@body $self:ident maybe_list $key:literal) => { $self.list(const { setting_index($key, Kind::List, true) }) };
+    (@body $self:ident secret $key:literal) => { $self.text(const { setting_index($key, Kind::Password, true) }) };
+    (@body $self:ident rate $key:literal) => { $self.rate(const { rate_index($key) }) };
     (@type bool) => { bool };
     (@type i32) => { i32 };
     (@type i16) => { i16 };
@@ -39,6 +41,8 @@ macro_rules! accessors {
     (@type maybe_text) => { Option<&str> };
     (@type maybe_class) => { Option<&str> };
     (@type maybe_list) => { Option<&[String]> };
+    (@type secret) => { Option<&str> };
+    (@type rate) => { i64 };
     ($($visibility:vis $name:ident: $type:ident = $key:literal;)*) => {
         impl Config {
             $(
@@ -72,6 +76,10 @@ accessors! {
     // Security.
     pub audit_log_events: text = "audit.log.events";
     pub audit_log_topic: text = "audit.log.topic";
+    pub delegation_token_expiry_check_interval_ms: i64 = "delegation.token.expiry.check.interval.ms";
+    pub delegation_token_expiry_time_ms: i64 = "delegation.token.expiry.time.ms";
+    pub delegation_token_max_lifetime_ms: i64 = "delegation.token.max.lifetime.ms";
+    pub delegation_token_secret_key: secret = "delegation.token.secret.key";
 
     // The quorum.
     pub(super) controller_quorum_voters_list: list = "controller.quorum.voters";
@@ -164,6 +172,9 @@ accessors! {
     pub(super) replica_selector_class: maybe_text = "replica.selector.class";
     pub replica_socket_receive_buffer_bytes: i32 = "replica.socket.receive.buffer.bytes";
     pub replica_socket_timeout_ms: i32 = "replica.socket.timeout.ms";
+    pub follower_replication_throttled_rate: rate = "follower.replication.throttled.rate";
+    pub leader_replication_throttled_rate: rate = "leader.replication.throttled.rate";
+    pub replica_alter_log_dirs_io_max_bytes_per_second: rate = "replica.alter.log.dirs.io.max.bytes.per.second";
 
     // Logs.
     pub log_retention_hours: i32 = "log.retention.hours";
@@ -287,6 +298,10 @@ accessors! {
     pub console_plaintext_passwords: bool = "console.plaintext.passwords";
     pub console_security_protocol: text = "console.security.protocol";
 
+    // Dead-letter queues.
+    pub dead_letter_auto_create_topics_enable: bool = "errors.deadletterqueue.auto.create.topics.enable";
+    pub dead_letter_topic_name_prefix: text = "errors.deadletterqueue.topic.name.prefix";
+
     // Share groups' state.
     pub share_coordinator_state_topic_min_isr: i16 = "share.coordinator.state.topic.min.isr";
     pub share_coordinator_state_topic_num_partitions: i32 = "share.coordinator.state.topic.num.partitions";
@@ -375,6 +390,17 @@ impl Config {
 
     fn long(&self, at: usize) -> i64 {
         self.maybe_long(at).expect("the table says that it is a long with a default")
+    }
+
+    /// Rates are only dynamic settings, and have no place among the parsed values.
+    fn rate(&self, at: usize) -> i64 {
+        let key = &QUOTA[at];
+        let default = || match key.default {
+            Fallback::Value(text) => text.parse().ok(),
+            Fallback::Required | Fallback::Null => None,
+        };
+        let set = self.get(key.name).and_then(|text| text.trim().parse().ok());
+        set.or_else(default).expect("the table says that it is a long with a default")
     }
 
     fn double(&self, at: usize) -> f64 {

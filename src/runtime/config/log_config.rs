@@ -105,6 +105,8 @@ pub struct LogConfig {
     pub local_retention_bytes: i64,
     /// How long it stays local with remote storage; -2 for as long as `retention.ms`.
     pub local_retention_ms: i64,
+    /// Whether share groups may use the topic as their dead-letter queue.
+    pub takes_dead_letters: bool,
     /// The name of the master key for new segments; none if the setting names none.
     pub encryption_key: Option<Arc<str>>,
     /// Whether the setting says that they are not encrypted, and is not just missing.
@@ -192,6 +194,7 @@ impl LogConfig {
             remote_storage_enable: read.boolean("remote.storage.enable"),
             local_retention_bytes: read.long("local.retention.bytes")?,
             local_retention_ms: read.long("local.retention.ms")?,
+            takes_dead_letters: read.boolean("errors.deadletterqueue.group.enable"),
             encryption_key: master_key(read.text("encryption.key")).map(Arc::from),
             encryption_off: read.text("encryption.key") == "none",
         })

@@ -297,6 +297,14 @@ pub(super) const fn setting_index(name: &str, kind: Kind, nullable: bool) -> usi
     BROKER.len() + at
 }
 
+/// The position of a rate in [`QUOTA`], checked like [`setting_index`].
+pub(super) const fn rate_index(name: &str) -> usize {
+    let at = lower_bound(QUOTA, name);
+    assert!(at < QUOTA.len() && is_same(QUOTA[at].name, name), "there is no such rate");
+    check_type(&QUOTA[at], Kind::Long, false);
+    at
+}
+
 const fn check_type(key: &Key, kind: Kind, nullable: bool) {
     assert!(key.kind as u8 == kind as u8, "the key has another type");
     assert!(
