@@ -1,12 +1,11 @@
-//! The table of Kafka's APIs: their numbers, versions and headers, and the listeners that serve them. The broker
-//! decides elsewhere which of them it offers.
+//! The table of Kafka's APIs: their numbers, versions and headers, and the listeners that serve them.
 
 use std::fmt;
 use std::ops::RangeInclusive;
 
 /// The kind of listener that receives a request: a node's listeners belong to its broker or to its controller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Endpoint {
+pub enum ListenerKind {
     /// A listener for clients and brokers.
     Broker,
     /// A listener of the quorum (`controller.listener.names`).
@@ -212,10 +211,10 @@ impl ApiKey {
     }
 
     /// Whether listeners of this kind serve it.
-    pub fn is_served_by(self, endpoint: Endpoint) -> bool {
-        self.has(match endpoint {
-            Endpoint::Broker => "broker",
-            Endpoint::Controller => "controller",
+    pub fn is_served_by(self, kind: ListenerKind) -> bool {
+        self.has(match kind {
+            ListenerKind::Broker => "broker",
+            ListenerKind::Controller => "controller",
         })
     }
 
@@ -272,8 +271,8 @@ mod tests {
         );
         assert!(ApiKey::LeaderAndIsr.versions().is_empty());
         assert!(
-            ApiKey::Vote.is_served_by(Endpoint::Controller)
-                && !ApiKey::Vote.is_served_by(Endpoint::Broker)
+            ApiKey::Vote.is_served_by(ListenerKind::Controller)
+                && !ApiKey::Vote.is_served_by(ListenerKind::Broker)
         );
         assert!(
             ApiKey::CreateTopics.is_forwardable() && ApiKey::AlterPartition.is_cluster_action()

@@ -54,14 +54,7 @@ use crate::types::{Millis, NodeId, Offset, TopicIdPartition};
 use crate::wire::codec::{DecodeError, replace_invalid_utf8};
 use crate::wire::messages::write_txn_markers::WritableTxnMarker;
 
-/// The kind of peers that a listener serves.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ListenerKind {
-    /// Clients and other brokers.
-    Broker,
-    /// Brokers and other controllers (`controller.listener.names`).
-    Controller,
-}
+pub use crate::wire::api_key::ListenerKind;
 
 /// One connection.
 #[derive(Debug)]

@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 use super::options::{Exception, Stop, Usage};
 use super::{say, tool};
 use crate::client::Cluster;
-use crate::wire::api_key::{ApiKey, Endpoint};
+use crate::wire::api_key::{ApiKey, ListenerKind};
 
 const USAGE: Usage = Usage::new(include_str!("usage/broker-api-versions.txt"));
 
@@ -48,7 +48,7 @@ pub(super) async fn print(cluster: &mut Cluster, controllers: bool) -> Result<()
 
 /// A line for each API that clients may use or that the broker supports.
 fn table(offered: &BTreeMap<i16, RangeInclusive<i16>>) -> String {
-    let known = ApiKey::all().filter(|key| key.is_served_by(Endpoint::Broker));
+    let known = ApiKey::all().filter(|key| key.is_served_by(ListenerKind::Broker));
     let mut lines: BTreeMap<i16, String> =
         known.map(|key| (key.code(), line(key, offered.get(&key.code())))).collect();
     for (&code, versions) in offered {

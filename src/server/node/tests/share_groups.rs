@@ -119,7 +119,8 @@ fn partitions_are_assigned_with_their_state_and_lose_it_with_the_group() {
         assert_eq!(offsets(&connection).await, [(0, -1), (1, -1)]);
 
         let delete = DeleteGroupsRequest { groups_names: vec![GROUP.into()], ..Default::default() };
-        let refused = connection.send(&delete, 2).await.expect("an answer");
+        let refused = connection.send(&delete, 3).await.expect("an answer");
+        assert_eq!(refused.results[0].error_message, None);
         assert_eq!(refused.results[0].error_code, ErrorCode::NonEmptyGroup.code());
         connection.send(&beat(-1), 1).await.expect("an answer");
 
