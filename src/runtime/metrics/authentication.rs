@@ -2,33 +2,44 @@
 
 use std::sync::Arc;
 
-use prometheus::core::Collector;
-use prometheus::{IntCounterVec, Opts};
+use super::Family;
+use super::counters::Counters;
 
-use super::{Family, Sample};
+/// Kafka counts by network thread too. Here all count as the first.
+const SOCKET_LABELS: [&str; 2] = ["listener", "networkProcessor"];
 
 /// The counts of every listener.
 #[derive(Debug)]
 pub struct AuthenticationMetrics {
-    succeeded: IntCounterVec,
-    failed: IntCounterVec,
-    handshakes: IntCounterVec,
-    failed_handshakes: IntCounterVec,
-}
-
-fn counters(labels: &[&str]) -> IntCounterVec {
-    // The series have their names and helps from `families`.
-    let counters = IntCounterVec::new(Opts::new("counts", "Counts."), labels);
-    counters.expect("the names are constants")
+    succeeded: Counters<2>,
+    failed: Counters<2>,
+    handshakes: Counters<1>,
+    failed_handshakes: Counters<2>,
 }
 
 impl Default for AuthenticationMetrics {
     fn default() -> Self {
         Self {
-            succeeded: counters(&["listener"]),
-            failed: counters(&["listener"]),
-            handshakes: counters(&["listener"]),
-            failed_handshakes: counters(&["listener", "cause"]),
+            succeeded: Counters::new(
+                "kafka_server_socket_server_metrics_successful_authentication_total",
+                SOCKET_LABELS,
+                "Peers that have proved who they are.",
+            ),
+            failed: Counters::new(
+                "kafka_server_socket_server_metrics_failed_authentication_total",
+                SOCKET_LABELS,
+                "Failed logins and TLS handshakes.",
+            ),
+            handshakes: Counters::new(
+                "vltava_tls_handshakes_total",
+                ["listener"],
+                "TLS handshakes that succeeded.",
+            ),
+            failed_handshakes: Counters::new(
+                "vltava_tls_handshake_failures_total",
+                ["listener", "cause"],
+                "TLS handshakes that failed.",
+            ),
         }
     }
 }
@@ -36,72 +47,29 @@ impl Default for AuthenticationMetrics {
 impl AuthenticationMetrics {
     /// A peer has proved who it is, by a login or by its certificate.
     pub fn succeeded(&self, listener: &Arc<str>) {
-        self.succeeded.with_label_values(&[listener]).inc();
+        self.succeeded.add([listener, "0"], 1);
     }
 
     /// A login has failed.
     pub fn failed(&self, listener: &Arc<str>) {
-        self.failed.with_label_values(&[listener]).inc();
+        self.failed.add([listener, "0"], 1);
     }
 
     /// A TLS handshake has succeeded.
     pub fn handshake(&self, listener: &Arc<str>) {
-        self.handshakes.with_label_values(&[listener]).inc();
+        self.handshakes.add([listener], 1);
     }
 
     /// A TLS handshake has failed, which counts as a failed login too.
     pub fn failed_handshake(&self, listener: &Arc<str>, cause: &'static str) {
         self.failed(listener);
-        self.failed_handshakes.with_label_values(&[&**listener, cause]).inc();
+        self.failed_handshakes.add([listener, cause], 1);
     }
 
-    pub(super) fn families(&self) -> Vec<Family> {
-        let kafkas = |name: &str, help, counters: &IntCounterVec| {
-            let mut samples = samples(counters);
-            for sample in &mut samples {
-                sample.labels.push(("networkProcessor", "0".to_owned()));
-            }
-            let name = format!("kafka_server_socket_server_metrics_{name}");
-            Family { name, help, is_counter: true, samples }
-        };
-        let own = |name: &str, help, counters: &IntCounterVec| Family {
-            name: name.to_owned(),
-            help,
-            is_counter: true,
-            samples: samples(counters),
-        };
-        vec![
-            kafkas(
-                "successful_authentication_total",
-                "Peers that have proved who they are.",
-                &self.succeeded,
-            ),
-            kafkas(
-                "failed_authentication_total",
-                "Failed logins and TLS handshakes.",
-                &self.failed,
-            ),
-            own("vltava_tls_handshakes_total", "TLS handshakes that succeeded.", &self.handshakes),
-            own(
-                "vltava_tls_handshake_failures_total",
-                "TLS handshakes that failed.",
-                &self.failed_handshakes,
-            ),
-        ]
+    pub(super) fn families(&self) -> [Family; 4] {
+        let (handshakes, failures) = (&self.handshakes, &self.failed_handshakes);
+        [self.succeeded.family(), self.failed.family(), handshakes.family(), failures.family()]
     }
-}
-
-fn samples(counters: &IntCounterVec) -> Vec<Sample> {
-    let mut samples = Vec::new();
-    for metric in counters.collect().iter().flat_map(|family| family.get_metric()) {
-        let label = |name: &'static str| {
-            let found = metric.get_label().iter().find(|label| label.name() == name)?;
-            Some((name, found.value().to_owned()))
-        };
-        let labels = ["listener", "cause"].into_iter().filter_map(label).collect();
-        samples.push(Sample { labels, value: metric.get_counter().get_value() });
-    }
-    samples
 }
 
 #[cfg(test)]

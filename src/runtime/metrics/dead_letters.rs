@@ -1,66 +1,48 @@
 //! The dead-letter queues of share groups (KIP-1191), as Kafka's `ShareGroupMetrics` counts them.
 
-use std::collections::BTreeMap;
-
-use parking_lot::Mutex;
-
-use super::{Family, Sample};
-
-/// The counts of one group.
-#[derive(Clone, Copy, Debug, Default)]
-struct Counts {
-    requests: u64,
-    failures: u64,
-    letters: u64,
-}
+use super::Family;
+use super::counters::Counters;
 
 /// The counts by group. Only groups for which somebody has named a queue are here.
-#[derive(Debug, Default)]
-pub struct DeadLetterMetrics(Mutex<BTreeMap<String, Counts>>);
+#[derive(Debug)]
+pub struct DeadLetterMetrics {
+    letters: Counters<1>,
+    requests: Counters<1>,
+    failures: Counters<1>,
+}
+
+impl Default for DeadLetterMetrics {
+    fn default() -> Self {
+        Self {
+            letters: Counters::new(
+                "kafka_server_sharegroupmetrics_deadletterqueuerecordcount_count",
+                ["group"],
+                "Records written to the group's dead-letter queue.",
+            ),
+            requests: Counters::new(
+                "kafka_server_sharegroupmetrics_deadletterqueuetotalproducerequests_total",
+                ["group"],
+                "Requests to write to the group's dead-letter queue.",
+            ),
+            failures: Counters::new(
+                "kafka_server_sharegroupmetrics_deadletterqueuefailedproducerequests_total",
+                ["group"],
+                "Requests to write to the group's dead-letter queue that failed.",
+            ),
+        }
+    }
+}
 
 impl DeadLetterMetrics {
     /// The leader of a queue was asked to write so many letters of `group`, and has written them if `is_written`.
     pub fn sent(&self, group: &str, letters: u64, is_written: bool) {
-        let mut groups = self.0.lock();
-        let counts = groups.entry(group.to_owned()).or_default();
-        counts.requests += 1;
-        match is_written {
-            true => counts.letters += letters,
-            false => counts.failures += 1,
-        }
+        self.letters.add([group], if is_written { letters } else { 0 });
+        self.requests.add([group], 1);
+        self.failures.add([group], u64::from(!is_written));
     }
 
     pub(super) fn families(&self) -> [Family; 3] {
-        let groups = self.0.lock();
-        let family = |name: &str, help, value: fn(&Counts) -> u64| {
-            let sample = |(group, counts): (&String, &Counts)| Sample {
-                labels: vec![("group", group.clone())],
-                value: value(counts) as f64,
-            };
-            Family {
-                name: format!("kafka_server_sharegroupmetrics_deadletterqueue{name}"),
-                help,
-                is_counter: true,
-                samples: groups.iter().map(sample).collect(),
-            }
-        };
-        [
-            family(
-                "recordcount_count",
-                "Records written to the group's dead-letter queue.",
-                |one| one.letters,
-            ),
-            family(
-                "totalproducerequests_total",
-                "Requests to write to the group's dead-letter queue.",
-                |one| one.requests,
-            ),
-            family(
-                "failedproducerequests_total",
-                "Requests to write to the group's dead-letter queue that failed.",
-                |one| one.failures,
-            ),
-        ]
+        [&self.letters, &self.requests, &self.failures].map(Counters::family)
     }
 }
 

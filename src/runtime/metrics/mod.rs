@@ -3,11 +3,12 @@
 //! Events are counted where they happen. The present state (partitions, connections, offsets) is read at the time of a
 //! scrape, by collectors that the owners register. No decision depends on a metric.
 //!
-//! Most series are a [`Family`]. Those of partitions are in a [`Table`], since a node may have ten thousand. `text`
-//! writes both, and `spellings` has the names that some dashboards have for the same series.
+//! Most series are a [`Family`]. Those of topics and partitions are in a [`Table`], since a node may have ten thousand.
+//! `text` writes both, and `spellings` has the names that some dashboards have for the same series.
 
 mod authentication;
 mod cleaner;
+mod counters;
 mod dead_letters;
 mod groups;
 mod histogram;
@@ -186,8 +187,10 @@ impl Metrics {
         self.askers.write().push(Arc::new(ask));
     }
 
-    fn families(&self, now: Millis) -> Vec<Family> {
-        let mut families = self.topics.families();
+    /// The series of events.
+    fn counted(&self, now: Millis) -> Page {
+        let Page { mut families, mut tables } = self.topics.page();
+        tables.push(self.replication.lags());
         families.extend(self.requests.families(now));
         families.extend(self.authentication.families());
         families.extend(self.software.families());
@@ -198,11 +201,20 @@ impl Metrics {
         families.extend(self.share_state.families(now));
         families.extend(self.dead_letters.families());
         families.extend(self.transactions.families(now));
-        families
+        Page { families, tables }
     }
 
-    /// Reads all series.
+    /// Reads all series, for a scraper.
     pub async fn scrape(self: &Arc<Self>, now: Millis) -> Exposition {
+        self.read(now, Exposition::new).await
+    }
+
+    /// Reads all series, without their other spellings, and gives them to `finish` on a thread that may wait.
+    pub async fn read<T: Default + Send + 'static>(
+        self: &Arc<Self>,
+        now: Millis,
+        finish: fn(Page) -> T,
+    ) -> T {
         let (collectors, askers) = (self.collectors.read().clone(), self.askers.read().clone());
         let mut found = Vec::with_capacity(askers.len());
         for ask in askers {
@@ -211,10 +223,10 @@ impl Metrics {
         let metrics = self.clone();
         // A node may have ten thousand partitions, and this thread serves others too.
         let reading = crate::blocking::spawn_blocking(move || {
-            let mut page = Page::from(metrics.families(now));
+            let mut page = metrics.counted(now);
             found.into_iter().for_each(|found| page.extend(found()));
             collectors.iter().for_each(|collect| page.extend(collect()));
-            Exposition::new(page)
+            finish(page)
         });
         reading.await.unwrap_or_default()
     }

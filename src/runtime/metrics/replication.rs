@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 
-use super::{Family, Meter, Sample};
+use super::{Column, Family, Meter, Sample, Table};
 use crate::types::{Millis, NodeId, Offset, PartitionId};
 
 /// The committed records of the leader that a follower lacks.
@@ -184,36 +184,34 @@ impl ReplicationMetrics {
                 one.requests.count()
             }),
             by_fetcher("bytes", "Bytes of records from a leader.", |one| one.bytes.count()),
-            lags(&fetchers),
         ];
         families.extend(self.counters(bytes_in));
         families
+    }
+
+    /// The lag of each partition that is followed here.
+    pub(super) fn lags(&self) -> Table {
+        const COLUMNS: &[Column] = &[(
+            "kafka_server_fetcherlagmetrics_consumerlag",
+            "Committed records that a partition followed here lacks.",
+        )];
+        let mut table = Table::new(COLUMNS);
+        for (&id, counts) in self.fetchers.read().iter() {
+            let client_id = client_id(id);
+            for Lag { topic, partition, records } in counts.lags.lock().iter() {
+                table.add(
+                    &[("clientId", &client_id), ("topic", topic), ("partition", partition)],
+                    [Some(*records as f64)],
+                );
+            }
+        }
+        table
     }
 }
 
 /// Kafka's name of a fetcher.
 fn client_id((leader, number): (NodeId, usize)) -> String {
     format!("ReplicaFetcherThread-{number}-{leader}")
-}
-
-fn lags(fetchers: &BTreeMap<(NodeId, usize), Arc<FetcherCounts>>) -> Family {
-    let mut samples = Vec::new();
-    for (&id, counts) in fetchers {
-        samples.extend(counts.lags.lock().iter().map(|lag| Sample {
-            labels: vec![
-                ("clientId", client_id(id)),
-                ("topic", lag.topic.to_string()),
-                ("partition", lag.partition.to_string()),
-            ],
-            value: lag.records as f64,
-        }));
-    }
-    Family {
-        name: "kafka_server_fetcherlagmetrics_consumerlag".to_owned(),
-        help: "Committed records that a partition followed here lacks.",
-        is_counter: false,
-        samples,
-    }
 }
 
 #[cfg(test)]

@@ -92,6 +92,11 @@ impl ShardMetrics {
         self.pruned.lock().insert(partition.clone(), offset);
     }
 
+    /// Forgets the pruned offsets of partitions that this node no longer leads: their new leaders report them.
+    pub fn keep_pruned(&self, leads: impl Fn(&TopicPartition) -> bool) {
+        self.pruned.lock().retain(|partition, _| leads(partition));
+    }
+
     fn last_pruned(&self, name: String) -> Option<Family> {
         let sample = |(partition, offset): (&TopicPartition, &Offset)| Sample {
             labels: vec![

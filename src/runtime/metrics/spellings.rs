@@ -35,14 +35,17 @@ const METERS: [&str; 8] = [
 
 const SOCKETS: &str = "kafka_server_socket_server_metrics_";
 
-/// The other name of a family, if it has one with the same labels.
-pub(super) fn other_name(family: &Family) -> Option<String> {
-    let name = &family.name;
-    let is_yammer = name.starts_with("kafka_") && !name.contains("_metrics_");
-    if family.is_counter && is_yammer && name.ends_with("_count") {
+/// Whether a counter is there as `…_count` and as `…_count_total`.
+pub(super) fn has_total_twin(name: &str) -> bool {
+    name.starts_with("kafka_") && !name.contains("_metrics_") && name.ends_with("_count")
+}
+
+/// The other name of a series, if it has one with the same labels.
+pub(super) fn other_name(name: &str, is_counter: bool) -> Option<String> {
+    if is_counter && has_total_twin(name) {
         return Some(format!("{name}_total"));
     }
-    if family.is_counter && METERS.iter().any(|prefix| name.starts_with(prefix)) {
+    if is_counter && METERS.iter().any(|prefix| name.starts_with(prefix)) {
         return name.strip_suffix("_total").map(|stem| format!("{stem}persec"));
     }
     if let Some(stem) = name.strip_suffix("_current_state_info") {
@@ -118,7 +121,12 @@ mod tests {
             (counter("vltava_log_cleaner_runs_total"), None),
             (gauge("kafka_cluster_partition_replicascount"), None),
         ] {
-            assert_eq!(other_name(&family).as_deref(), other, "{}", family.name);
+            assert_eq!(
+                other_name(&family.name, family.is_counter).as_deref(),
+                other,
+                "{}",
+                family.name
+            );
         }
     }
 

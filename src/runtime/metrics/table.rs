@@ -8,10 +8,12 @@ use std::fmt::{Display, Write};
 /// One name with its meaning.
 pub type Column = (&'static str, &'static str);
 
-/// Gauges of many things: a row for each thing, a column for each name.
+/// Values of many things: a row for each thing, a column for each name.
 #[derive(Clone, Debug)]
 pub struct Table {
     columns: &'static [Column],
+    /// Whether the values only grow.
+    pub(super) is_counter: bool,
     /// The labels of all rows, one after the other, as they are exposed.
     labels: String,
     /// Where the labels of each row end.
@@ -21,9 +23,20 @@ pub struct Table {
 }
 
 impl Table {
-    /// A table without rows.
+    /// A table of gauges without rows.
     pub const fn new(columns: &'static [Column]) -> Self {
-        Self { columns, labels: String::new(), ends: Vec::new(), values: Vec::new() }
+        Self {
+            columns,
+            is_counter: false,
+            labels: String::new(),
+            ends: Vec::new(),
+            values: Vec::new(),
+        }
+    }
+
+    /// A table of counters without rows.
+    pub fn of_counters(columns: &'static [Column]) -> Self {
+        Self { is_counter: true, ..Self::new(columns) }
     }
 
     /// Adds a row: its labels, and a value for each column, if there is one.
@@ -52,16 +65,13 @@ impl Table {
         self.values.extend(values.map(|value| value.unwrap_or(f64::NAN)));
     }
 
-    pub(super) const fn columns(&self) -> &'static [Column] {
+    /// The names with their meanings.
+    pub const fn columns(&self) -> &'static [Column] {
         self.columns
     }
 
     /// The rows from `from` on that have a value in this column: their number, their labels and the value.
-    pub(super) fn rows(
-        &self,
-        column: usize,
-        from: usize,
-    ) -> impl Iterator<Item = (usize, &str, f64)> {
+    pub fn rows(&self, column: usize, from: usize) -> impl Iterator<Item = (usize, &str, f64)> {
         let mut start = from.checked_sub(1).map_or(0, |before| self.ends[before]);
         let labels = self.ends[from..].iter().map(move |end| {
             let labels = &self.labels[start..*end];
@@ -92,7 +102,7 @@ fn write_labels(text: &mut String, labels: &[(&str, &dyn Display)]) {
 }
 
 /// Writes `name="value"`.
-pub(super) fn write_label(text: &mut String, name: &str, value: &dyn Display) {
+fn write_label(text: &mut String, name: &str, value: &dyn Display) {
     text.push_str(name);
     text.push_str("=\"");
     let start = text.len();

@@ -1,12 +1,15 @@
 //! The text format of Prometheus (version 0.0.4), made in pieces.
 //!
-//! A node with many partitions has tens of megabytes. A piece stays in the processor's cache until it is sent, and no
-//! scrape needs more memory than that.
+//! The `prometheus` package writes the families. Tables are written here: a node with many partitions has tens of
+//! megabytes of them, and the package would need all as values in memory, with a string for each label of each line. A
+//! piece stays in the processor's cache until it is sent, and no scrape needs more memory than that.
 
 use std::fmt::Write;
 
-use super::table::write_label;
-use super::{Family, Page, Table, spellings};
+use prometheus::TextEncoder;
+use prometheus::proto::{Counter, Gauge, LabelPair, Metric, MetricFamily, MetricType};
+
+use super::{Family, Page, Sample, Table, spellings};
 
 /// Whole numbers below this are exact.
 const WHOLE_MAX: u64 = 1 << 53;
@@ -19,39 +22,54 @@ pub struct Exposition {
     /// The text of the families, which have a few values each.
     families: String,
     tables: Vec<Table>,
-    /// The table, the column and the row of the next value.
-    at: (usize, usize, usize),
+    /// The columns of all tables, under each of their names.
+    columns: Vec<Named>,
+    /// The position in `columns`, and the row, of the next value.
+    at: (usize, usize),
+}
+
+/// A column under one name.
+#[derive(Debug)]
+struct Named {
+    name: String,
+    table: usize,
+    column: usize,
 }
 
 impl Exposition {
     pub(super) fn new(page: Page) -> Self {
         let mut families = String::new();
-        for family in page.families.iter().filter(|family| !family.samples.is_empty()) {
-            write_family(&mut families, &family.name, family);
-            if let Some(name) = spellings::other_name(family) {
-                write_family(&mut families, &name, family);
-            }
-            for other in spellings::relabelled(family) {
-                write_family(&mut families, &other.name, &other);
+        for family in page.families.into_iter().filter(|family| !family.samples.is_empty()) {
+            let others = spellings::relabelled(&family);
+            write_family(&mut families, family);
+            others.into_iter().for_each(|other| write_family(&mut families, other));
+        }
+        let mut columns = Vec::new();
+        for (at, table) in page.tables.iter().enumerate() {
+            for (column, (name, _)) in table.columns().iter().enumerate() {
+                let names =
+                    [Some((*name).to_owned()), spellings::other_name(name, table.is_counter)];
+                columns.extend(names.into_iter().flatten().map(|name| Named {
+                    name,
+                    table: at,
+                    column,
+                }));
             }
         }
-        Self { families, tables: page.tables, at: (0, 0, 0) }
+        Self { families, tables: page.tables, columns, at: (0, 0) }
     }
 
     /// Adds the next piece to `text`; nothing at the end.
     pub fn write(&mut self, text: &mut String) {
         text.push_str(&std::mem::take(&mut self.families));
-        let (mut at, mut column, mut row) = self.at;
-        while let Some(table) = self.tables.get(at).filter(|_| text.len() < PIECE_BYTES) {
-            match table.columns().get(column) {
-                None => (at, column, row) = (at + 1, 0, 0),
-                Some(_) => match write_column(text, table, column, row) {
-                    Some(next) => row = next,
-                    None => (column, row) = (column + 1, 0),
-                },
+        let (mut at, mut row) = self.at;
+        while let Some(named) = self.columns.get(at).filter(|_| text.len() < PIECE_BYTES) {
+            match write_column(text, &self.tables[named.table], named, row) {
+                Some(next) => row = next,
+                None => (at, row) = (at + 1, 0),
             }
         }
-        self.at = (at, column, row);
+        self.at = (at, row);
     }
 
     /// All pieces together.
@@ -68,37 +86,57 @@ impl Exposition {
     }
 }
 
-fn write_head(text: &mut String, name: &str, help: &str, is_counter: bool) {
-    let kind = if is_counter { "counter" } else { "gauge" };
-    // Writing to a string cannot fail.
-    let _ = write!(text, "# HELP {name} {help}\n# TYPE {name} {kind}\n");
+/// Writes a family that has samples, under both of its names if it has two.
+fn write_family(text: &mut String, family: Family) {
+    let Family { name, help, is_counter, samples } = family;
+    let other = spellings::other_name(&name, is_counter).map(|other| (other, is_counter));
+    // Some parsers add `_total` to the name of each counter, and would then find the same series twice.
+    let is_counter = is_counter && !spellings::has_total_twin(&name);
+    let mut family = MetricFamily::default();
+    family.set_help(help.to_owned());
+    family.set_metric(samples.into_iter().map(metric).collect());
+    for (name, is_counter) in [(name, is_counter)].into_iter().chain(other) {
+        family.set_name(name);
+        family.set_field_type(if is_counter { MetricType::COUNTER } else { MetricType::GAUGE });
+        let written = TextEncoder.encode_utf8(std::slice::from_ref(&family), text);
+        written.expect("the family has a name and samples, and a string takes any text");
+    }
 }
 
-fn write_family(text: &mut String, name: &str, family: &Family) {
-    write_head(text, name, family.help, family.is_counter);
-    for sample in &family.samples {
-        text.push_str(name);
-        for (at, (label, value)) in sample.labels.iter().enumerate() {
-            text.push(if at == 0 { '{' } else { ',' });
-            write_label(text, label, value);
-        }
-        text.push_str(if sample.labels.is_empty() { " " } else { "} " });
-        write_value(text, sample.value);
-    }
+/// A sample that can be written as a counter and as a gauge.
+fn metric(sample: Sample) -> Metric {
+    let pair = |(name, value): (&str, String)| {
+        let mut pair = LabelPair::default();
+        pair.set_name(name.to_owned());
+        pair.set_value(value);
+        pair
+    };
+    let mut metric = Metric::from_label(sample.labels.into_iter().map(pair).collect());
+    let (mut counter, mut gauge) = (Counter::default(), Gauge::default());
+    counter.set_value(sample.value);
+    gauge.set_value(sample.value);
+    metric.set_counter(counter);
+    metric.set_gauge(gauge);
+    metric
 }
 
 /// Writes the values of a column from a row on. Gives the next row where the piece ends before the column does.
-fn write_column(text: &mut String, table: &Table, column: usize, from: usize) -> Option<usize> {
-    let (name, help) = table.columns()[column];
-    let mut rows = table.rows(column, from).peekable();
+fn write_column(text: &mut String, table: &Table, named: &Named, from: usize) -> Option<usize> {
+    let (name, (_, help)) = (&named.name, table.columns()[named.column]);
+    let mut rows = table.rows(named.column, from).peekable();
     if from == 0 && rows.peek().is_some() {
-        write_head(text, name, help, false);
+        let kind = if table.is_counter { "counter" } else { "gauge" };
+        // Writing to a string cannot fail.
+        let _ = write!(text, "# HELP {name} {help}\n# TYPE {name} {kind}\n");
     }
     for (row, labels, value) in rows {
         text.push_str(name);
-        text.push('{');
-        text.push_str(labels);
-        text.push_str("} ");
+        if !labels.is_empty() {
+            text.push('{');
+            text.push_str(labels);
+            text.push('}');
+        }
+        text.push(' ');
         write_value(text, value);
         if text.len() >= PIECE_BYTES {
             return Some(row + 1);
@@ -114,11 +152,7 @@ fn write_value(text: &mut String, value: f64) {
         return write_whole(text, whole);
     }
     // Writing to a string cannot fail.
-    let _ = match value {
-        f64::INFINITY => writeln!(text, "+Inf"),
-        f64::NEG_INFINITY => writeln!(text, "-Inf"),
-        value => writeln!(text, "{value}"),
-    };
+    let _ = writeln!(text, "{value}");
 }
 
 /// The same for a whole number, in a third of the time that `write!` takes.
@@ -143,7 +177,6 @@ fn write_whole(text: &mut String, value: i64) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metrics::Sample;
 
     #[test]
     fn values_and_labels_are_as_prometheus_reads_them() {
@@ -164,14 +197,34 @@ mod tests {
             "vltava_some_total -3",
             "vltava_some_total 0.25",
             &format!("vltava_some_total {}", 1e300),
-            "vltava_some_total +Inf",
-            "vltava_some_total -Inf",
+            "vltava_some_total inf",
+            "vltava_some_total -inf",
             "vltava_some_total NaN",
             "# HELP vltava_rows Rows.",
             "# TYPE vltava_rows gauge",
             "vltava_rows{row=\"1\"} 7",
         ];
         assert_eq!(Exposition::new(page).into_text().lines().collect::<Vec<_>>(), lines);
+    }
+
+    #[test]
+    fn a_count_and_its_twin_differ_for_parsers_that_add_total_to_counters() {
+        let mut table =
+            Table::of_counters(&[("kafka_server_brokertopicmetrics_some_total", "Some.")]);
+        table.add(&[], [Some(7.0)]);
+        let families = vec![Family::counter("kafka_log_syncs_count", "Syncs.", 3.0)];
+        let text = Page { families, tables: vec![table] }.to_text();
+        let lines = [
+            "# TYPE kafka_log_syncs_count gauge",
+            "kafka_log_syncs_count 3",
+            "# TYPE kafka_log_syncs_count_total counter",
+            "kafka_log_syncs_count_total 3",
+            "# TYPE kafka_server_brokertopicmetrics_some_total counter",
+            "kafka_server_brokertopicmetrics_some_total 7",
+            "# TYPE kafka_server_brokertopicmetrics_somepersec counter",
+            "kafka_server_brokertopicmetrics_somepersec 7",
+        ];
+        assert!(text.lines().filter(|line| !line.starts_with("# HELP")).eq(lines), "{text}");
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::RwLock;
 
-use super::{Family, Sample};
+use super::{Column, Family, Page, Table};
 use crate::wire::records::Fault;
 
 /// The counts of one topic.
@@ -61,34 +61,54 @@ impl TopicCounts {
         add(&self.failed_fetch_requests, 1);
     }
 
+    const fn all(&self) -> [&AtomicU64; 9] {
+        [
+            &self.bytes_in,
+            &self.bytes_out,
+            &self.bytes_rejected,
+            &self.messages_in,
+            &self.converted,
+            &self.produce_requests,
+            &self.fetch_requests,
+            &self.failed_produce_requests,
+            &self.failed_fetch_requests,
+        ]
+    }
+
+    fn values(&self) -> [u64; 9] {
+        self.all().map(|counter| counter.load(Ordering::Relaxed))
+    }
+
     fn take_in(&self, other: &Self) {
-        for (_, _, read) in SERIES {
-            read(self).fetch_add(read(other).load(Ordering::Relaxed), Ordering::Relaxed);
+        for (counter, more) in self.all().into_iter().zip(other.values()) {
+            counter.fetch_add(more, Ordering::Relaxed);
         }
     }
 }
 
-type Read = fn(&TopicCounts) -> &AtomicU64;
-
-/// Kafka's series of `BrokerTopicMetrics` with their meaning and their counter.
-const SERIES: [(&str, &str, Read); 9] = [
-    ("bytesin", "Bytes of records taken in.", |counts| &counts.bytes_in),
-    ("bytesout", "Bytes of records handed out.", |counts| &counts.bytes_out),
-    ("bytesrejected", "Bytes of records refused.", |counts| &counts.bytes_rejected),
-    ("messagesin", "Records taken in.", |counts| &counts.messages_in),
+/// Kafka's series of `BrokerTopicMetrics`, in the order of [`TopicCounts::all`].
+const COLUMNS: &[Column] = &[
+    ("kafka_server_brokertopicmetrics_bytesin_total", "Bytes of records taken in."),
+    ("kafka_server_brokertopicmetrics_bytesout_total", "Bytes of records handed out."),
+    ("kafka_server_brokertopicmetrics_bytesrejected_total", "Bytes of records refused."),
+    ("kafka_server_brokertopicmetrics_messagesin_total", "Records taken in."),
     (
-        "producemessageconversions",
+        "kafka_server_brokertopicmetrics_producemessageconversions_total",
         "Records taken in that were compressed anew for their topic.",
-        |counts| &counts.converted,
     ),
-    ("totalproducerequests", "Produce requests, by partition.", |counts| &counts.produce_requests),
-    ("totalfetchrequests", "Fetch requests, by partition.", |counts| &counts.fetch_requests),
-    ("failedproducerequests", "Produce requests that failed, by partition.", |counts| {
-        &counts.failed_produce_requests
-    }),
-    ("failedfetchrequests", "Fetch requests that failed, by partition.", |counts| {
-        &counts.failed_fetch_requests
-    }),
+    (
+        "kafka_server_brokertopicmetrics_totalproducerequests_total",
+        "Produce requests, by partition.",
+    ),
+    ("kafka_server_brokertopicmetrics_totalfetchrequests_total", "Fetch requests, by partition."),
+    (
+        "kafka_server_brokertopicmetrics_failedproducerequests_total",
+        "Produce requests that failed, by partition.",
+    ),
+    (
+        "kafka_server_brokertopicmetrics_failedfetchrequests_total",
+        "Fetch requests that failed, by partition.",
+    ),
 ];
 
 /// The counts of all topics.
@@ -156,33 +176,27 @@ impl TopicMetrics {
     }
 
     /// The series, each as a total and by topic.
-    pub(super) fn families(&self) -> Vec<Family> {
-        let by_topic = self.by_topic.read();
-        let family = |(name, help, read): (&str, &'static str, Read)| {
-            let value = |counts: &TopicCounts| read(counts).load(Ordering::Relaxed) as f64;
-            let of_topics = by_topic.iter().map(|(topic, counts)| Sample {
-                labels: vec![("topic", topic.clone())],
-                value: value(counts),
-            });
-            let mut samples = vec![Sample::plain(value(&self.gone))];
-            samples.extend(of_topics);
-            samples[0].value = samples.iter().map(|sample| sample.value).sum();
-            Family {
-                name: format!("kafka_server_brokertopicmetrics_{name}_total"),
-                help,
-                is_counter: true,
-                samples,
-            }
-        };
-        let mut families: Vec<_> = SERIES.into_iter().map(family).collect();
+    pub(super) fn page(&self) -> Page {
+        let (by_topic, mut table) = (self.by_topic.read(), Table::of_counters(COLUMNS));
+        let (mut sums, cells) =
+            (self.gone.values(), |values: [u64; 9]| values.map(|one| Some(one as f64)));
+        let rows: Vec<_> =
+            by_topic.iter().map(|(topic, counts)| (topic, counts.values())).collect();
+        for (_, values) in &rows {
+            sums.iter_mut().zip(values).for_each(|(sum, value)| *sum += value);
+        }
+        table.add(&[], cells(sums));
+        for (topic, values) in rows {
+            table.add(&[("topic", topic)], cells(values));
+        }
         // Kafka keeps the metric too, though every client reads the stored format since Kafka 4.0.
-        families.push(Family::counter(
+        let mut families = vec![Family::counter(
             "kafka_server_brokertopicmetrics_fetchmessageconversions_total",
             "Records converted for consumers. There are none: records are sent as they are stored.",
             0.0,
-        ));
+        )];
         families.extend(self.faults());
-        families
+        Page { families, tables: vec![table] }
     }
 }
 
@@ -196,12 +210,15 @@ mod tests {
         metrics.of("a").records_in(10, 2);
         metrics.of("b").records_in(1, 1);
         metrics.of("b").records_refused(5, true);
-        let bytes_in = || metrics.families().remove(0).samples;
-        assert_eq!((bytes_in().len(), bytes_in()[0].value), (3, 11.0));
+        let column = |at| {
+            let page = metrics.page();
+            let values: Vec<_> = page.tables[0].rows(at, 0).map(|(.., value)| value).collect();
+            (values.len(), values[0])
+        };
+        assert_eq!(column(0), (3, 11.0));
         metrics.forget("a");
-        assert_eq!((bytes_in().len(), bytes_in()[0].value), (2, 11.0));
-        let failed = metrics.families().remove(7);
-        assert!(failed.name.contains("failedproducerequests") && failed.samples[0].value == 1.0);
+        assert_eq!(column(0), (2, 11.0));
+        assert!(COLUMNS[7].0.contains("failedproducerequests") && column(7).1 == 1.0);
     }
 
     #[test]
@@ -211,7 +228,7 @@ mod tests {
         for fault in [Fault::NoKey(3), Fault::Crc, Fault::OffsetOrSequence, Fault::Crc] {
             metrics.refused(fault);
         }
-        let families = metrics.families();
+        let families = metrics.page().families;
         let samples = families[families.len() - 3..].iter().flat_map(|family| &family.samples);
         assert_eq!(samples.map(|sample| sample.value).collect::<Vec<_>>(), [3.0, 2.0, 1.0]);
     }
