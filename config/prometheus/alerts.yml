@@ -35,6 +35,16 @@ groups:
           summary: "The metadata of the cluster does not change any more"
           description: "It changes twice a second even in an idle cluster. See whether the active controller can write: its disk may be full or hang."
 
+      - alert: VltavaNodeGetsNoMetadata
+        expr: >-
+          changes(kafka_server_raft_metrics_high_watermark[2m]) == 0
+          and on () max(changes(kafka_server_raft_metrics_high_watermark[2m])) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} gets no new metadata, and other nodes do"
+          description: "It does not reach the active controller, or cannot write. Its other metrics show an old state of the cluster."
+
       - alert: VltavaPartitionOffline
         expr: max(kafka_controller_kafkacontroller_offlinepartitionscount) > 0
         for: 1m
@@ -92,6 +102,14 @@ groups:
         annotations:
           summary: "The group {{ $labels.group }} is {{ $value | humanizeDuration }} behind"
           description: "Its consumers are down, stuck at one record, or too few."
+
+      - alert: VltavaGroupLagIncomplete
+        expr: max by (consumergroup) (vltava_consumergroup_lag_incomplete) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Partitions are missing in the lag of the group {{ $labels.consumergroup }}"
+          description: "They have no leader, or the group's coordinator does not reach it. The group may be further behind than it seems."
 
       - alert: VltavaCertificateExpires
         expr: vltava_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400

@@ -48,6 +48,20 @@ tests:
           - {labels: '{alertname="VltavaReplicaLags"}', value: 1}
           - {labels: '{alertname="VltavaUncleanElection"}', value: 1}
 
+  - name: one node of several is cut off
+    interval: 1m
+    input_series:
+      - {series: 'kafka_controller_kafkacontroller_activecontrollercount{instance="a"}', values: "1x60"}
+      - {series: 'kafka_server_raft_metrics_high_watermark{instance="a"}', values: "0+120x60"}
+      - {series: 'kafka_server_raft_metrics_high_watermark{instance="b"}', values: "7x60"}
+      - {series: 'vltava_consumergroup_lag_incomplete{instance="a",consumergroup="g"}', values: "1x60"}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="VltavaGroupLagIncomplete"}', value: 1}
+          - {labels: '{alertname="VltavaNodeGetsNoMetadata", instance="b"}', value: 1}
+
   - name: a disk that has been filling for hours, and one that is only new
     interval: 1m
     input_series:

@@ -118,11 +118,33 @@ pub(super) fn elections(metrics: &Metrics) -> [Family; 2] {
     ]
 }
 
-/// The series of kafka_exporter. Only the leader tells of a partition, and only one node of a topic, so that sums over
-/// all nodes are right.
-pub(super) fn topics(here: &Here<'_>, image: &Image, node_id: NodeId) -> Page {
-    let mut table = Table::new(PARTITIONS);
-    for One { known, view, end, .. } in here.led() {
+/// Decides which series of the whole cluster are this node's. Each is one node's, so that sums over all are right.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Reporter {
+    node_id: NodeId,
+    /// Whether this node reports the number of brokers, and partitions and topics without a leader.
+    has_rest: bool,
+}
+
+impl Reporter {
+    /// The rest is for the serving broker with the lowest id; if there is none, for the active controller.
+    pub(super) fn new(image: &Image, quorum: &Quorum, node_id: NodeId) -> Self {
+        let first = image.cluster.alive_brokers().map(|broker| broker.id).min();
+        Self { node_id, has_rest: first.or(quorum.leader_and_epoch().leader_id) == Some(node_id) }
+    }
+
+    /// Whether this node reports a topic as a whole: it leads the first partition that has a leader.
+    pub(super) fn has(self, topic: &TopicImage) -> bool {
+        let leader = topic.partitions.iter().find_map(|(_, partition)| partition.leader());
+        leader.map_or(self.has_rest, |leader| leader == self.node_id)
+    }
+}
+
+/// The series of kafka_exporter. A partition is reported by its leader, if it has one.
+pub(super) fn topics(here: &Here<'_>, image: &Image, reporter: Reporter) -> Page {
+    let (node_id, mut table) = (reporter.node_id, Table::new(PARTITIONS));
+    // A replica leads a moment before the published metadata says so.
+    for One { known, view, end, .. } in here.led().filter(|one| one.known.leader == node_id) {
         table.add_text(
             &[&known.labels],
             [
@@ -136,12 +158,15 @@ pub(super) fn topics(here: &Here<'_>, image: &Image, node_id: NodeId) -> Page {
             ],
         );
     }
-    let told = image.topics.iter().filter(|topic| teller(topic) == Some(node_id));
-    let partitions = told.map(|topic| (&topic.name, topic.partitions.len() as f64));
-    let mut families = vec![
-        Family::gauge("kafka_brokers", "Brokers.", image.cluster.brokers.len() as f64),
-        super::family("kafka_topic_partitions", "Partitions.", by("topic", partitions)),
-    ];
+    let own = image.topics.iter().filter(|topic| reporter.has(topic));
+    let partitions = own.map(|topic| (&topic.name, topic.partitions.len() as f64));
+    let mut families =
+        vec![super::family("kafka_topic_partitions", "Partitions.", by("topic", partitions))];
+    if reporter.has_rest {
+        let brokers = image.cluster.alive_brokers().count() as f64;
+        families.push(Family::gauge("kafka_brokers", "Brokers that serve.", brokers));
+        image.topics.iter().for_each(|topic| add_leaderless(&mut table, topic));
+    }
     let me = image.cluster.broker(node_id).and_then(|broker| broker.listeners.first());
     families.extend(me.map(|at| {
         let address = format!("{}:{}", at.host, at.port);
@@ -152,9 +177,15 @@ pub(super) fn topics(here: &Here<'_>, image: &Image, node_id: NodeId) -> Page {
     Page { families, tables: vec![table] }
 }
 
-/// The node that tells of a topic as a whole: the leader of its first partition that has one.
-pub(super) fn teller(topic: &TopicImage) -> Option<NodeId> {
-    topic.partitions.iter().find_map(|(_, partition)| partition.leader())
+/// Adds the partitions of a topic that have no leader. None of their replicas is in sync with anything.
+fn add_leaderless(table: &mut Table, topic: &TopicImage) {
+    for (partition, state) in topic.partitions.iter().filter(|(_, one)| one.leader().is_none()) {
+        let (leader, replicas) = (f64::from(state.leader), state.replicas.len() as f64);
+        table.add(
+            &[("topic", &topic.name), ("partition", &partition)],
+            [Some(leader), Some(0.0), Some(replicas), Some(0.0), Some(1.0), None, None],
+        );
+    }
 }
 
 #[cfg(test)]

@@ -3,9 +3,10 @@
 //!
 //! An exporter tells of the whole cluster. Here each node tells of itself and of the partitions that it leads.
 
-use super::cluster::teller;
+use super::cluster::Reporter;
 use super::family;
 use super::replicas::{Here, One};
+use crate::config::LogConfig;
 use crate::metadata::Image;
 use crate::metrics::{Column, Family, Page, Sample, Table, labels};
 use crate::node::parts::NodeParts;
@@ -28,7 +29,12 @@ const LAG_EXPORTER: &[Column] =
 const BURROW: &[Column] =
     &[("kafka_burrow_topic_partition_offset", "The offset behind the last committed record.")];
 
-pub(super) fn topics(here: &Here<'_>, parts: &NodeParts) -> Page {
+pub(super) fn topics(
+    here: &Here<'_>,
+    parts: &NodeParts,
+    image: &Image,
+    reporter: Reporter,
+) -> Page {
     let cluster = &parts.cluster_id;
     let mut tables = [KMINION_PARTITIONS, LAG_EXPORTER, BURROW, KMINION_TOPICS].map(Table::new);
     // For each topic the offsets of partitions led here, and the bytes of all replicas.
@@ -58,7 +64,10 @@ pub(super) fn topics(here: &Here<'_>, parts: &NodeParts) -> Page {
         tables[3].add(&[("topic_name", topic)], *sums);
     }
     let bytes = here.all.iter().filter_map(|one| one.size).sum::<u64>() as f64;
-    Page { families: kminion(parts, bytes), tables: tables.into() }
+    let mut families = kminion(parts, image, bytes);
+    let infos = topic_infos(parts, image, reporter);
+    families.push(family("kminion_kafka_topic_info", "1 for each topic.", infos));
+    Page { families, tables: tables.into() }
 }
 
 fn add(sum: &mut Option<f64>, value: Option<f64>) {
@@ -67,12 +76,12 @@ fn add(sum: &mut Option<f64>, value: Option<f64>) {
     }
 }
 
-/// KMinion's descriptions of brokers, topics and the cluster.
-fn kminion(parts: &NodeParts, bytes: f64) -> Vec<Family> {
-    let (image, node_id) = (parts.image.load(), parts.config.node_id());
+/// KMinion's descriptions of the broker and the cluster.
+fn kminion(parts: &NodeParts, image: &Image, bytes: f64) -> Vec<Family> {
+    let node_id = parts.config.node_id();
     let active = parts.quorum.leader_and_epoch().leader_id;
     let named = |name: &str, help, samples| family(&format!("kminion_kafka_{name}"), help, samples);
-    let mut families = vec![named("topic_info", "1 for each topic.", topic_infos(parts, &image))];
+    let mut families = Vec::new();
     if let Some(broker) = image.cluster.broker(node_id) {
         let id = ("broker_id", node_id.to_string());
         let at = broker.listeners.first();
@@ -89,7 +98,7 @@ fn kminion(parts: &NodeParts, bytes: f64) -> Vec<Family> {
         families.push(named("broker_log_dir_size_total_bytes", "Bytes of records.", size));
     }
     if active == Some(node_id) {
-        let brokers = image.cluster.brokers.len();
+        let brokers = image.cluster.alive_brokers().count();
         let labels = vec![
             ("cluster_version", KAFKA_VERSION.to_owned()),
             ("broker_count", brokers.to_string()),
@@ -97,24 +106,34 @@ fn kminion(parts: &NodeParts, bytes: f64) -> Vec<Family> {
             ("cluster_id", parts.cluster_id.clone()),
         ];
         let info = vec![Sample { labels, value: brokers as f64 }];
-        families.push(named("cluster_info", "Brokers, from the active controller.", info));
+        families.push(named(
+            "cluster_info",
+            "Brokers that serve, from the active controller.",
+            info,
+        ));
     }
     families
 }
 
 /// The release of Kafka whose protocol the node speaks.
-const KAFKA_VERSION: &str = "4.3";
+const KAFKA_VERSION: &str = "4.4";
 
-fn topic_infos(parts: &NodeParts, image: &Image) -> Vec<Sample> {
-    let node_id = parts.config.node_id();
+fn topic_infos(parts: &NodeParts, image: &Image, reporter: Reporter) -> Vec<Sample> {
     let mut infos = Vec::new();
-    for topic in image.topics.iter().filter(|topic| teller(topic) == Some(node_id)) {
-        let led = topic.partitions.iter().find(|(_, state)| state.leader == node_id);
-        let Some((partition, state)) = led else { continue };
-        let id = TopicIdPartition { topic_id: topic.id, partition };
-        let Some(replica) = parts.table.get(&id) else { continue };
-        let config = &replica.settings().config;
-        let policies = [(config.compact, "compact"), (config.delete, "delete")];
+    for topic in image.topics.iter().filter(|topic| reporter.has(topic)) {
+        let led = topic.partitions.iter().find(|(_, state)| state.leader().is_some());
+        let Some((partition, state)) = led.or_else(|| topic.partitions.iter().next()) else {
+            continue;
+        };
+        let policies =
+            |config: &LogConfig| [(config.compact, "compact"), (config.delete, "delete")];
+        let policies = match parts.table.get(&TopicIdPartition { topic_id: topic.id, partition }) {
+            Some(replica) => policies(&replica.settings().config),
+            None => {
+                let own = image.configs.topic(&topic.name).cloned().unwrap_or_default();
+                policies(&LogConfig::lenient(&parts.current.load(), &own))
+            }
+        };
         let policies = policies.into_iter().filter(|(is_set, _)| *is_set).map(|(_, name)| name);
         let labels = vec![
             ("topic_name", topic.name.to_string()),

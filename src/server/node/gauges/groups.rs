@@ -1,15 +1,13 @@
-//! Groups and their lag. Only the coordinator of a group reports them, since it knows the committed offsets. It reports
-//! the lag of partitions that this node leads; it does not know the end of others.
+//! The series of groups and of their lag. Only the coordinator of a group reports them.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
 
-use super::lags::Lag;
-use super::{by, family};
+use super::lags::{Group, Lag, NoLag, Position};
+use super::{by, family, flag};
 use crate::group::request::Surveyed;
 use crate::metrics::{Column, Family, Page, Sample, Table};
-use crate::types::{Offset, TopicPartition};
 
 /// The states of classic groups, with Kafka's names of their series.
 const STATES: [(&str, &str); 5] = [
@@ -71,25 +69,30 @@ const WORST: &[Column] = &[
         "The age of the oldest unread record, in seconds.",
     ),
 ];
+const INCOMPLETE: &[Column] = &[(
+    "vltava_consumergroup_lag_incomplete",
+    "1 when partitions are missing in the group's lag, because their brokers do not answer.",
+)];
 
-/// All series of the groups of `cluster`. `lag_of` has the lag of a group by its partition and offset.
+/// All series of the groups of `cluster`.
 pub(super) fn page(
-    groups: &[Surveyed],
+    groups: &[Group],
     cluster: &str,
-    lag_of: impl FnMut(&TopicPartition, Offset) -> Option<Lag>,
+    lag_of: impl FnMut(&Position) -> Result<Lag, NoLag>,
 ) -> Page {
     let mut progress = Progress::new(cluster, lag_of);
     groups.iter().for_each(|group| progress.add(group));
+    let groups = || groups.iter().map(|group| &group.surveyed);
     let members =
-        by("consumergroup", groups.iter().map(|group| (&group.group_id, group.members as f64)));
+        by("consumergroup", groups().map(|group| (&group.group_id, group.members as f64)));
     let mut families = vec![family("kafka_consumergroup_members", "Members.", members)];
     let count = |name: &str, help, value: usize| {
         let name = format!("kafka_coordinator_group_groupmetadatamanager_{name}");
         Family::gauge(&name, help, value as f64)
     };
-    let committed: usize = groups.iter().map(|group| group.offsets.len()).sum();
+    let committed: usize = groups().map(|group| group.offsets.len()).sum();
     families.push(count("numoffsets", "Committed offsets.", committed));
-    let of = |protocol: &'static str| groups.iter().filter(move |one| one.protocol == protocol);
+    let of = |protocol: &'static str| groups().filter(move |one| one.protocol == protocol);
     families.push(count("numgroups", "Classic groups.", of("classic").count()));
     families.extend(STATES.map(|(state, name)| {
         let in_state = of("classic").filter(|group| group.state == state).count();
@@ -133,22 +136,27 @@ pub(super) fn page(
 struct Progress<'a, F> {
     cluster: &'a str,
     lag_of: F,
-    tables: [Table; 6],
+    tables: [Table; 7],
 }
 
-impl<'a, F: FnMut(&TopicPartition, Offset) -> Option<Lag>> Progress<'a, F> {
+impl<'a, F: FnMut(&Position) -> Result<Lag, NoLag>> Progress<'a, F> {
     fn new(cluster: &'a str, lag_of: F) -> Self {
-        let tables = [PARTITIONS, LAG_EXPORTER, BURROW, TOPICS, KMINION, WORST].map(Table::new);
+        let tables =
+            [PARTITIONS, LAG_EXPORTER, BURROW, TOPICS, KMINION, WORST, INCOMPLETE].map(Table::new);
         Self { cluster, lag_of, tables }
     }
 
-    fn add(&mut self, group: &Surveyed) {
-        let (cluster, id) = (&self.cluster, &group.group_id);
-        let [partitions, lag_exporter, burrow, topics, kminion, worst] = &mut self.tables;
-        let mut sums: BTreeMap<&Arc<str>, (f64, Option<f64>)> = BTreeMap::new();
+    fn add(&mut self, group: &Group) {
+        let (cluster, id) = (&self.cluster, &group.surveyed.group_id);
+        let [partitions, lag_exporter, burrow, topics, kminion, worst, incomplete] =
+            &mut self.tables;
+        let mut sums: BTreeMap<Arc<str>, (f64, Option<f64>)> = BTreeMap::new();
         let (mut most, mut oldest) = (None::<f64>, None::<f64>);
-        for (topic, partition, offset) in &group.offsets {
-            let lag = (self.lag_of)(&TopicPartition::new(&**topic, *partition), *offset);
+        let mut is_incomplete = group.shared.is_none();
+        for position in group.positions() {
+            let lag = (self.lag_of)(&position);
+            is_incomplete |= lag == Err(NoLag::UnknownEnd);
+            let (Position { topic, partition, offset, .. }, lag) = (&position, lag.ok());
             let records = lag.map(|lag| lag.records as f64);
             let ms = lag.and_then(|lag| lag.ms).map(|ms| ms as f64);
             let (offset, seconds) = (*offset as f64, ms.map(|ms| ms / 1e3));
@@ -159,7 +167,7 @@ impl<'a, F: FnMut(&TopicPartition, Offset) -> Option<Lag>> Progress<'a, F> {
                 [Some(offset), records, seconds],
             );
             burrow.add(&[("cluster", cluster), ("group", id), of[0], of[1]], [Some(offset)]);
-            let sum = sums.entry(topic).or_default();
+            let sum = sums.entry(topic.clone()).or_default();
             sum.0 += offset;
             if let Some(records) = records {
                 *sum.1.get_or_insert(0.0) += records;
@@ -167,11 +175,13 @@ impl<'a, F: FnMut(&TopicPartition, Offset) -> Option<Lag>> Progress<'a, F> {
             most = most.into_iter().chain(records).reduce(f64::max);
             oldest = oldest.into_iter().chain(seconds).reduce(f64::max);
         }
-        for (topic, (offset, lag)) in sums {
+        for (topic, (offset, lag)) in &sums {
+            let (offset, lag) = (*offset, *lag);
             topics.add(&[("consumergroup", id), ("topic", topic)], [Some(offset), lag]);
             kminion.add(&[("group_id", id), ("topic_name", topic)], [Some(offset), lag]);
         }
         worst.add(&[("cluster_name", cluster), ("group", id)], [most, oldest]);
+        incomplete.add(&[("consumergroup", id)], [Some(flag(is_incomplete))]);
     }
 }
 
@@ -198,10 +208,11 @@ mod tests {
             group("c", "Assigning", &[]),
             group("d", "NotReady", &[]),
         ];
-        // Another node leads the first partition and knows its end.
-        let lag_of = |at: &TopicPartition, offset| {
-            (at.partition > 0)
-                .then_some(Lag { records: 10 - offset, ms: Some(1_500 - 150 * offset) })
+        let groups = groups.map(|surveyed| Group { surveyed, shared: Some(Vec::new()) });
+        // The leader of the first partition does not answer.
+        let lag_of = |at: &Position| {
+            let lag = Lag { records: 10 - at.offset, ms: Some(1_500 - 150 * at.offset) };
+            (at.partition > 0).then_some(lag).ok_or(NoLag::UnknownEnd)
         };
         let text = page(&groups, "cluster", lag_of).to_text();
         for line in [
@@ -211,6 +222,8 @@ mod tests {
             "kafka_consumergroup_current_offset_sum{consumergroup=\"a\",topic=\"t\"} 22",
             "kafka_consumergroup_lag_sum{consumergroup=\"a\",topic=\"t\"} 3",
             "kafka_consumergroup_members{consumergroup=\"b\"} 2",
+            "vltava_consumergroup_lag_incomplete{consumergroup=\"a\"} 1",
+            "vltava_consumergroup_lag_incomplete{consumergroup=\"b\"} 0",
             "kafka_consumergroup_group_max_lag{cluster_name=\"cluster\",group=\"a\"} 3",
             "kafka_consumergroup_group_max_lag_seconds{cluster_name=\"cluster\",group=\"a\"} 0.45",
             "kminion_kafka_consumer_group_topic_lag{group_id=\"a\",topic_name=\"t\"} 3",

@@ -69,9 +69,14 @@ fn partitions(parts: &NodeParts, roster: &Mutex<roster::Roster>) -> Page {
     roster.update(&parts.table, &image.topics);
     let here = replicas::Here::read(&roster, &parts.logs, &parts.clock);
     let timeout_ms = Millis::from(parts.config.transaction_max_timeout_ms());
-    let mut page = here.page(node_id, parts.clock.now() - timeout_ms - LATE_MS);
-    page.extend(cluster::topics(&here, &image, node_id));
-    page.extend(exporters::topics(&here, parts));
+    // Dashboards count brokers by the nodes that have these series.
+    let mut page = match parts.config.is_broker() {
+        true => here.page(node_id, parts.clock.now() - timeout_ms - LATE_MS),
+        false => Page::default(),
+    };
+    let reporter = cluster::Reporter::new(&image, &parts.quorum, node_id);
+    page.extend(cluster::topics(&here, &image, reporter));
+    page.extend(exporters::topics(&here, parts, &image, reporter));
     if parts.config.is_controller() {
         page.families.extend(cluster::controller(&image, &parts.quorum, node_id));
         page.families.extend(cluster::elections(&parts.context.metrics));
@@ -90,13 +95,15 @@ fn node(parts: &NodeParts) -> Vec<Family> {
             "How far the metadata is published.",
             parts.image.load().provenance.offset as f64,
         ),
-        Family::gauge(
+        restarts(&parts.status),
+    ]);
+    if parts.config.is_broker() {
+        families.push(Family::gauge(
             "kafka_server_kafkaserver_brokerstate",
             "Kafka's number of the broker's state.",
             f64::from(parts.standing.borrow().0.number()),
-        ),
-        restarts(&parts.status),
-    ]);
+        ));
+    }
     families
 }
 
@@ -118,9 +125,10 @@ fn coordinators(metrics: &Metrics, parts: &Arc<NodeParts>) {
     let (groups, transactions) =
         (parts.shards.metrics().clone(), parts.context.transactions.metrics().clone());
     let share_state = parts.context.share_coordinator.shards.metrics().clone();
-    let clock = parts.clock.clone();
+    let (clock, table) = (parts.clock.clone(), parts.table.clone());
     metrics.on_scrape(move || {
         let now = clock.monotonic();
+        share_state.keep_pruned(|at| table.find(at).is_some_and(|replica| replica.leads()));
         let mut families = groups.families("group_coordinator_metrics", now);
         families.extend(transactions.families("transaction_coordinator_metrics", now));
         families.extend(share_state.families("share_coordinator_metrics", now));
@@ -139,24 +147,20 @@ fn coordinators(metrics: &Metrics, parts: &Arc<NodeParts>) {
             Box::new(move || transactions::families(&surveyed).into()) as Found
         })
     });
-    let (shards, parts) = (parts.shards.clone(), Arc::downgrade(parts));
-    let written = Arc::new(Mutex::new(lags::Written::default()));
+    let (shards, lags) = (parts.shards.clone(), lags::Lags::new(parts));
+    let parts = Arc::downgrade(parts);
     metrics.on_scrape_ask(move || {
-        let (shards, parts, written) = (shards.clone(), parts.clone(), written.clone());
+        let (shards, parts, lags) = (shards.clone(), parts.clone(), lags.clone());
         Box::pin(async move {
             let answers = shards.ask_all(|| GroupRequest::Survey).await;
             let surveyed = answers.into_iter().filter_map(|answer| match answer {
                 Ok(GroupReply::Survey(groups)) => Some(groups),
                 _ => None,
             });
-            let surveyed: Vec<_> = surveyed.flatten().collect();
-            Box::new(move || {
-                let Some(parts) = parts.upgrade() else { return Page::default() };
-                let mut written = written.lock();
-                let mut lags =
-                    lags::Lags::new(&parts.table, &parts.logs, &parts.clock, &mut written);
-                groups::page(&surveyed, &parts.cluster_id, |at, offset| lags.of(at, offset))
-            }) as Found
+            match parts.upgrade() {
+                Some(parts) => lags.find(parts, surveyed.flatten().collect()).await,
+                None => Box::new(Page::default) as Found,
+            }
         })
     });
 }

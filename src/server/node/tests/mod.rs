@@ -10,6 +10,7 @@ mod harness;
 mod health;
 mod heartbeats;
 mod hoarders;
+mod lags;
 mod listeners;
 mod misrouted;
 mod moves;
