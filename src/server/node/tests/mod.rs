@@ -12,6 +12,7 @@ mod heartbeats;
 mod hoarders;
 mod lags;
 mod listeners;
+mod metrics_page;
 mod misrouted;
 mod moves;
 mod own_writes;
