@@ -10,10 +10,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::connection::{Connection, Settings};
+use super::controllers;
 use super::failure::ClientError;
 use crate::error::ErrorCode;
-use crate::types::{NodeId, PartitionId, TopicPartition, Uuid, host_port};
-use crate::wire::message::Request;
+use crate::types::{LeaderEpoch, NodeId, PartitionId, TopicPartition, Uuid, host_port};
+use crate::wire::message::{Message, Request};
 use crate::wire::messages::describe_cluster::{DescribeClusterRequest, DescribeClusterResponse};
 use crate::wire::messages::find_coordinator::FindCoordinatorRequest;
 use crate::wire::messages::metadata::{MetadataRequest, MetadataRequestTopic, MetadataResponse};
@@ -66,11 +67,17 @@ pub struct Cluster {
     connections: HashMap<String, Arc<Connection>>,
     /// The leaders in the latest metadata of each partition; −1 without a leader.
     leaders: HashMap<TopicPartition, NodeId>,
+    /// The highest leader epoch that metadata has named for each partition.
+    leader_epochs: HashMap<TopicPartition, LeaderEpoch>,
     /// The topic ids, for requests without names.
     topic_ids: HashMap<String, Uuid>,
     /// The addresses whose last attempt failed: each is reported once until it is reached again.
     unreachable: HashSet<String>,
     report_unreachable: Option<ReportUnreachable>,
+    /// Whether the nodes are controllers instead of brokers.
+    is_of_controllers: bool,
+    /// The connection to the controller that was last taken for the active one.
+    active_controller: Option<Arc<Connection>>,
 }
 
 impl Cluster {
@@ -85,10 +92,23 @@ impl Cluster {
             nodes: BTreeMap::new(),
             connections: HashMap::new(),
             leaders: HashMap::new(),
+            leader_epochs: HashMap::new(),
             topic_ids: HashMap::new(),
             unreachable: HashSet::new(),
             report_unreachable: None,
+            is_of_controllers: false,
+            active_controller: None,
         }
+    }
+
+    /// The same for addresses of controllers. [`Cluster::ask`] then asks the active one.
+    pub fn of_controllers(self) -> Self {
+        Self { is_of_controllers: true, ..self }
+    }
+
+    /// Whether the nodes are controllers instead of brokers.
+    pub fn is_of_controllers(&self) -> bool {
+        self.is_of_controllers
     }
 
     /// The same, which tells `report` of nodes that cannot be reached.
@@ -174,7 +194,7 @@ impl Cluster {
     /// A connection to node `id`, which must be known from metadata.
     pub async fn node(&mut self, id: NodeId) -> Result<Arc<Connection>, ClientError> {
         if !self.nodes.contains_key(&id) {
-            self.metadata(Some(&[]), false).await?;
+            self.node_ids().await?;
         }
         let Some(address) = self.nodes.get(&id).map(Node::address) else {
             return Err(ClientError::api(ErrorCode::BrokerNotAvailable.code(), None));
@@ -187,25 +207,49 @@ impl Cluster {
         self.nodes.values()
     }
 
-    /// The ids of the brokers, by new metadata.
+    /// The ids of the brokers, or of the controllers, by new metadata.
     pub async fn node_ids(&mut self) -> Result<Vec<NodeId>, ClientError> {
-        self.metadata(Some(&[]), false).await?;
+        if self.is_of_controllers {
+            self.describe(true, false).await?;
+        } else {
+            self.metadata(Some(&[]), false).await?;
+        }
         Ok(self.nodes.keys().copied().collect())
     }
 
-    /// Sends a request to any node. Retries while the connection breaks.
+    /// Sends a request to any broker, or to the active controller. Retries while the connection breaks, or while
+    /// another controller is the active one.
     pub async fn ask<R: Request>(&mut self, request: &R) -> Result<R::Response, ClientError> {
         let mut pause = Pause::until(self.deadline);
         loop {
-            match self.any().await?.ask(request).await {
-                Err(ClientError::Disconnected(error)) => {
-                    if !pause.again().await {
-                        return Err(ClientError::Disconnected(error));
-                    }
+            let connection = self.any_or_active().await?;
+            let version = connection.version_of::<R>()?;
+            let outcome = connection.send(request, version).await;
+            let may_pass = match &outcome {
+                Ok(answer) => {
+                    self.is_of_controllers
+                        && controllers::is_from_inactive(&answer.to_json(version))
                 }
-                other => return other,
+                Err(error) => matches!(error, ClientError::Disconnected(_)),
+            };
+            if !may_pass || !pause.again().await {
+                return outcome;
             }
+            self.active_controller = None;
         }
+    }
+
+    async fn any_or_active(&mut self) -> Result<Arc<Connection>, ClientError> {
+        if !self.is_of_controllers {
+            return self.any().await;
+        }
+        let known = self.active_controller.take();
+        let active = match known.filter(|known| known.is_open() && !known.is_late()) {
+            Some(known) => known,
+            None => controllers::find_active(self).await?,
+        };
+        self.active_controller = Some(Arc::clone(&active));
+        Ok(active)
     }
 
     /// The metadata of the cluster and of `topics`, or of all topics. Remembers nodes, leaders and topic ids.
@@ -227,6 +271,7 @@ impl Cluster {
         if is_whole {
             // The console asks for years, and topics come and go.
             self.leaders.clear();
+            self.leader_epochs.clear();
             self.topic_ids.clear();
         }
         self.remember(&answer);
@@ -241,19 +286,23 @@ impl Cluster {
         fenced: bool,
     ) -> Result<DescribeClusterResponse, ClientError> {
         let request = DescribeClusterRequest {
-            endpoint_type: if controllers { 2 } else { 1 },
+            endpoint_type: if controllers { controllers::ENDPOINT_TYPE } else { 1 },
             include_fenced_brokers: fenced,
             ..Default::default()
         };
         let answer = self.ask(&request).await?;
         ClientError::check(answer.error_code, answer.error_message.clone())?;
+        self.remember_nodes(&answer);
+        Ok(answer)
+    }
+
+    pub(super) fn remember_nodes(&mut self, answer: &DescribeClusterResponse) {
         let nodes = answer.brokers.iter().map(|node| Node {
             id: node.broker_id,
             host: node.host.clone(),
             port: node.port,
         });
         self.nodes = nodes.map(|node| (node.id, node)).collect();
-        Ok(answer)
     }
 
     fn remember(&mut self, answer: &MetadataResponse) {
@@ -265,11 +314,24 @@ impl Cluster {
         self.nodes = nodes.map(|node| (node.id, node)).collect();
         for topic in &answer.topics {
             let Some(name) = &topic.name else { continue };
+            let known_id = self.topic_id(name);
+            let is_same_topic = known_id == Some(topic.topic_id);
+            if topic.error_code == 0 && known_id.is_some() && !is_same_topic {
+                // The epochs of a topic that was made anew begin again.
+                self.leader_epochs.retain(|place, _| place.topic != *name);
+            }
             if topic.error_code == 0 {
                 self.topic_ids.insert(name.clone(), topic.topic_id);
             }
             for partition in &topic.partitions {
                 let place = TopicPartition::new(name.clone(), partition.partition_index);
+                if is_same_topic && (0..self.leader_epoch(&place)).contains(&partition.leader_epoch)
+                {
+                    // A broker that is behind names a former leader, which may lack records that were read already.
+                    self.leaders.entry(place).or_insert(-1);
+                    continue;
+                }
+                self.leader_epochs.insert(place.clone(), partition.leader_epoch);
                 self.leaders.insert(place, partition.leader_id);
             }
         }
@@ -284,6 +346,11 @@ impl Cluster {
     pub fn leader(&self, topic: &str, partition: PartitionId) -> Option<NodeId> {
         let place = TopicPartition::new(topic, partition);
         self.leaders.get(&place).copied().filter(|leader| *leader >= 0)
+    }
+
+    /// The epoch of that leader; −1 if it is not known.
+    pub fn leader_epoch(&self, place: &TopicPartition) -> LeaderEpoch {
+        self.leader_epochs.get(place).copied().unwrap_or(-1)
     }
 
     /// Forgets the leader of a partition, which was wrong, until the next metadata.

@@ -16,6 +16,7 @@
 
 pub mod cluster;
 pub mod connection;
+mod controllers;
 mod failure;
 pub mod meter;
 pub mod offsets;

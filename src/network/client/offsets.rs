@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{ClientError, Cluster};
 use crate::error::ErrorCode;
-use crate::types::{Millis, NodeId, Offset, TopicPartition, by_topic};
+use crate::types::{LeaderEpoch, Millis, NodeId, Offset, TopicPartition, by_topic};
 use crate::wire::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
@@ -82,17 +82,29 @@ pub async fn committed(
     group: &str,
     partitions: Option<&[TopicPartition]>,
 ) -> Result<BTreeMap<TopicPartition, Committed>, ClientError> {
-    cluster.retry(async |cluster| fetch_committed(cluster, group, partitions).await).await
+    cluster.retry(async |cluster| fetch_committed(cluster, group, partitions, false).await).await
+}
+
+/// The same for a member that begins to read. Fails with an error that may pass while a transaction is about to change
+/// one of the offsets (KIP-447): the member would read the transaction's records again.
+pub async fn stable_committed(
+    cluster: &mut Cluster,
+    group: &str,
+    partitions: &[TopicPartition],
+) -> Result<BTreeMap<TopicPartition, Committed>, ClientError> {
+    fetch_committed(cluster, group, Some(partitions), true).await
 }
 
 async fn fetch_committed(
     cluster: &mut Cluster,
     group: &str,
     partitions: Option<&[TopicPartition]>,
+    stable: bool,
 ) -> Result<BTreeMap<TopicPartition, Committed>, ClientError> {
     let connection = cluster.group_coordinator(group).await?;
     let version = connection.version_up_to::<OffsetFetchRequest>(NAMED_VERSION_MAX)?;
-    let request = offset_fetch(group, partitions, version);
+    let mut request = offset_fetch(group, partitions, version);
+    request.require_stable = stable && version >= 7;
     let answer = connection.send(&request, version).await?;
     ClientError::check(answer.error_code, None)?;
     let mut found = BTreeMap::new();
@@ -178,25 +190,41 @@ pub async fn commit(
     committer: &Committer,
     offsets: &BTreeMap<TopicPartition, Offset>,
 ) -> Result<(), ClientError> {
-    cluster.retry(async |cluster| commit_once(cluster, group, committer, offsets).await).await
+    let positions = offsets.iter().map(|(place, offset)| (place.clone(), (*offset, -1))).collect();
+    commit_positions(cluster, group, committer, &positions).await
+}
+
+/// Offsets, each with the leader epoch of the record before it, or −1. By the epoch a reader finds out that a log was
+/// truncated (KIP-320).
+pub type Positions = BTreeMap<TopicPartition, (Offset, LeaderEpoch)>;
+
+/// As [`commit`], with leader epochs.
+pub async fn commit_positions(
+    cluster: &mut Cluster,
+    group: &str,
+    committer: &Committer,
+    positions: &Positions,
+) -> Result<(), ClientError> {
+    cluster.retry(async |cluster| commit_once(cluster, group, committer, positions).await).await
 }
 
 async fn commit_once(
     cluster: &mut Cluster,
     group: &str,
     committer: &Committer,
-    offsets: &BTreeMap<TopicPartition, Offset>,
+    positions: &Positions,
 ) -> Result<(), ClientError> {
     use crate::wire::messages::offset_commit::{
         OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
     };
     let connection = cluster.group_coordinator(group).await?;
     let version = connection.version_up_to::<OffsetCommitRequest>(NAMED_VERSION_MAX)?;
-    let each = offsets.iter().map(|(place, &committed_offset)| {
+    let each = positions.iter().map(|(place, &(committed_offset, committed_leader_epoch))| {
         let partition_index = place.partition;
         let partition = OffsetCommitRequestPartition {
             partition_index,
             committed_offset,
+            committed_leader_epoch,
             ..Default::default()
         };
         (place, partition)

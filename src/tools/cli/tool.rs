@@ -15,6 +15,8 @@ use crate::wire::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
 
 /// The class of exceptions that are printed without a stack trace.
 const TERSE: &str = "org.apache.kafka.tools.TerseException";
+/// The option that names controllers instead of brokers.
+const CONTROLLERS: &str = "bootstrap-controller";
 /// The version that `--version` prints.
 pub(super) const KAFKA_VERSION: &str = "4.4.0";
 
@@ -216,19 +218,21 @@ pub(super) fn admin_cluster(given: &Given, server: &str) -> Result<Cluster, Exce
 /// As [`admin_cluster`], with another option for the file of properties.
 pub(super) fn cluster_with(given: &Given, server: &str, file: &str) -> Result<Cluster, Exception> {
     let bootstrap = given.value(server)?.unwrap_or_default();
-    admin(bootstrap, given.value(file)?)
+    admin(bootstrap, server == CONTROLLERS, given.value(file)?)
 }
 
 /// The cluster of an admin tool that accepts brokers or controllers, and a file of properties.
 pub(super) fn cluster_of(parsed: &Parsed, file: Option<&str>) -> Result<Cluster, Exception> {
-    let servers = ["bootstrap-server", "bootstrap-controller"];
-    let bootstrap = servers.iter().find_map(|option| parsed.value(option));
-    admin(bootstrap.unwrap_or_default(), file)
+    match parsed.value("bootstrap-server") {
+        Some(brokers) => admin(brokers, false, file),
+        None => admin(parsed.value(CONTROLLERS).unwrap_or_default(), true, file),
+    }
 }
 
-fn admin(bootstrap: &str, file: Option<&str>) -> Result<Cluster, Exception> {
+fn admin(bootstrap: &str, of_controllers: bool, file: Option<&str>) -> Result<Cluster, Exception> {
     let properties = file.map(properties_of).transpose()?.unwrap_or_default();
-    cluster(bootstrap, &properties, "adminclient-1")
+    let cluster = cluster(bootstrap, &properties, "adminclient-1")?;
+    Ok(if of_controllers { cluster.of_controllers() } else { cluster })
 }
 
 /// The cluster behind `bootstrap`, for an admin client with these properties.

@@ -10,7 +10,9 @@ use super::complain;
 use super::options::{Exception, Stop, Usage};
 use super::tool;
 use crate::client::Cluster;
+use crate::error::ErrorCode;
 use crate::types::NodeId;
+use crate::wire::api_key::ApiKey;
 use crate::wire::message::Request;
 use options::{Kind, Options};
 
@@ -50,18 +52,31 @@ fn stopped(stop: Stop, args: &[String]) -> i32 {
     })
 }
 
-/// Sends a request to the node responsible for an entity: a broker for its own settings, any node for the rest.
+/// Sends a request to the node responsible for an entity: the node itself for its loggers and its own settings, any
+/// broker or the active controller for the rest. With controllers, the active one changes the settings of every node.
 async fn ask<R: Request>(
     cluster: &mut Cluster,
     options: &Options,
     entity: &str,
     request: &R,
 ) -> Result<R::Response, Exception> {
-    let own = matches!(options.kind, Kind::Brokers | Kind::BrokerLoggers);
-    let broker = entity.parse::<NodeId>().ok().filter(|_| own && !options.by_controller());
-    let answer = match broker {
-        Some(broker) => cluster.node(broker).await?.ask(request).await,
-        None => cluster.ask(request).await,
+    let is_own = match options.kind {
+        Kind::BrokerLoggers => true,
+        Kind::Brokers => !options.by_controller() || R::KEY == ApiKey::DescribeConfigs,
+        _ => false,
+    };
+    let Some(id) = entity.parse::<NodeId>().ok().filter(|_| is_own) else {
+        return Ok(cluster.ask(request).await?);
+    };
+    let answer = match cluster.node(id).await {
+        Ok(node) => node.ask(request).await,
+        // Controllers need not be registered. The one that is asked says whether the id is its own.
+        Err(error)
+            if options.by_controller() && error.code() == Some(ErrorCode::BrokerNotAvailable) =>
+        {
+            cluster.ask(request).await
+        }
+        Err(error) => Err(error),
     };
     Ok(answer?)
 }

@@ -162,12 +162,14 @@ pub(in crate::cli) fn change(
 }
 
 /// Changes settings. Those of a broker are changed through that broker alone, so one that is down keeps them.
+/// Among controllers, the active one changes all.
 async fn alter(
     cluster: &mut Cluster,
     resources: Vec<AlterConfigsResource>,
 ) -> Result<(), Exception> {
+    let by_brokers = !cluster.is_of_controllers();
     let (brokers, others): (Vec<_>, Vec<_>) =
-        resources.into_iter().partition(|resource| resource.resource_type == BROKER);
+        resources.into_iter().partition(|resource| by_brokers && resource.resource_type == BROKER);
     let mut down = Vec::new();
     for resource in brokers {
         let id: NodeId = resource.resource_name.parse().unwrap_or_default();
