@@ -182,7 +182,7 @@ fn count(consumer: &mut Consumer, chunk: &Chunk, all: &mut Consumed) -> Result<(
         all.add(record);
         ControlFlow::Continue(())
     })?;
-    consumer.mark_consumed(&chunk.place, next);
+    consumer.mark_consumed(chunk, next);
     Ok(())
 }
 

@@ -3,7 +3,6 @@
 //!
 //! Caveat: of the strategies of classic groups it knows range and round robin.
 
-use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
@@ -16,7 +15,8 @@ use super::options::Exception;
 use super::tool;
 use super::verifiable_producer::event;
 use super::{complain, say};
-use crate::types::{Offset, TopicPartition};
+use crate::client::offsets::Positions;
+use crate::types::Offset;
 
 const TOOL: Program = Program {
     name: "verifiable-consumer",
@@ -190,7 +190,7 @@ fn take(
         last = record.offset;
         if count < *left { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     })?;
-    consumer.mark_consumed(&chunk.place, next);
+    consumer.mark_consumed(chunk, next);
     *left -= count;
     if let Some(first) = first {
         let told = json!({
@@ -215,9 +215,11 @@ async fn commit(consumer: &mut Consumer) {
     event("offsets_committed", &told);
 }
 
-fn offsets(positions: &BTreeMap<TopicPartition, Offset>) -> Vec<Value> {
-    let told = |(place, offset): (&TopicPartition, &Offset)| json!({"topic": place.topic, "partition": place.partition, "offset": offset});
-    positions.iter().map(told).collect()
+fn offsets(positions: &Positions) -> Vec<Value> {
+    let told = positions.iter().map(|(place, (offset, _))| {
+        json!({"topic": place.topic, "partition": place.partition, "offset": offset})
+    });
+    told.collect()
 }
 
 fn tell_events(consumer: &mut Consumer) {

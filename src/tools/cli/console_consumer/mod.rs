@@ -11,11 +11,10 @@ use std::io::Write;
 use std::time::{Duration, Instant};
 
 use super::complain;
-use super::consumer::Consumer;
+use super::consumer::{Chunk, Consumer};
 use super::options::{Exception, Stop, Usage};
 use super::tool;
 use crate::error::ErrorCode;
-use crate::types::TopicPartition;
 use formatter::Formatter;
 use options::Options;
 use pieces::{Failure, Piece};
@@ -85,7 +84,7 @@ async fn consume(options: Options) -> (u64, i32) {
         };
         let skip = |thrown: &Exception| options.skips_errors && report_skipped(thrown);
         let (pieces, outcome) = pieces::cut(&chunk, &formatter, max - count, skip);
-        let mut printing = Box::pin(print(&mut consumer, &chunk.place, pieces, &mut count));
+        let mut printing = Box::pin(print(&mut consumer, &chunk, pieces, &mut count));
         let printed = tokio::select! {
             printed = &mut printing => printed,
             signal = &mut interrupt => {
@@ -151,7 +150,7 @@ fn report_skipped(thrown: &Exception) -> bool {
 /// Prints the pieces of a chunk as long as the member has its partition, and notes printed records as used.
 async fn print(
     consumer: &mut Consumer,
-    place: &TopicPartition,
+    chunk: &Chunk,
     pieces: Vec<Piece>,
     count: &mut u64,
 ) -> Result<(), End> {
@@ -164,8 +163,8 @@ async fn print(
                 return Err(End::Output);
             }
         }
-        consumer.mark_consumed(place, next);
-        if !consumer.is_assigned(place).await.map_err(End::Consumer)? {
+        consumer.mark_consumed(chunk, next);
+        if !consumer.is_assigned(&chunk.place).await.map_err(End::Consumer)? {
             break;
         }
     }

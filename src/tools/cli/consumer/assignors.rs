@@ -9,10 +9,26 @@ use crate::types::PartitionId;
 /// The Java package of Kafka's assignors.
 const PACKAGE: &str = "org.apache.kafka.clients.consumer.";
 
+/// A member, in the order of the strategies: static members come first, by their instance ids. Their member ids change
+/// with each start, and their partitions should not.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Name {
+    is_dynamic: bool,
+    instance: Option<String>,
+    pub(super) member_id: String,
+}
+
+impl Name {
+    pub(super) fn new(member_id: &str, instance: Option<&str>) -> Self {
+        let instance = instance.map(str::to_owned);
+        Self { is_dynamic: instance.is_none(), instance, member_id: member_id.to_owned() }
+    }
+}
+
 /// The partitions of every member, by topic.
-pub(super) type Assigned = BTreeMap<String, BTreeMap<String, Vec<PartitionId>>>;
+pub(super) type Assigned = BTreeMap<Name, BTreeMap<String, Vec<PartitionId>>>;
 /// The topics of every member.
-pub(super) type Subscriptions = BTreeMap<String, Vec<String>>;
+pub(super) type Subscriptions = BTreeMap<Name, Vec<String>>;
 
 /// An assignment strategy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,7 +87,7 @@ impl Assignor {
     }
 }
 
-/// Gives each subscriber of a topic an even share of adjacent partitions, in the order of the member ids. The first
+/// Gives each subscriber of a topic an even share of adjacent partitions, in the order of the members. The first
 /// members get the remainder, one partition each.
 fn range(
     subscriptions: &Subscriptions,
@@ -123,12 +139,24 @@ fn round_robin(
 mod tests {
     use super::*;
 
+    fn name(member_id: &str) -> Name {
+        Name::new(member_id, None)
+    }
+
+    #[test]
+    fn static_members_come_first_by_their_instances() {
+        let names = [Name::new("z", Some("1")), Name::new("y", Some("2")), name("a")];
+        let subscriptions = names.iter().map(|name| (name.clone(), vec!["t".to_owned()]));
+        let assigned = Assignor::Range.assign(&subscriptions.collect(), &partitions());
+        assert_eq!(names.map(|name| assigned[&name]["t"].clone()), [[0], [1], [2]]);
+    }
+
     fn subscriptions() -> Subscriptions {
         let topics = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect();
         BTreeMap::from([
-            ("a".to_owned(), topics(&["t", "u"])),
-            ("b".to_owned(), topics(&["t"])),
-            ("c".to_owned(), topics(&["none"])),
+            (name("a"), topics(&["t", "u"])),
+            (name("b"), topics(&["t"])),
+            (name("c"), topics(&["none"])),
         ])
     }
 
@@ -140,22 +168,22 @@ mod tests {
     fn ranges() {
         let assigned = Assignor::Range.assign(&subscriptions(), &partitions());
         assert_eq!(
-            assigned["a"],
+            assigned[&name("a")],
             BTreeMap::from([("t".into(), vec![0, 1]), ("u".into(), vec![0, 1])])
         );
-        assert_eq!(assigned["b"], BTreeMap::from([("t".into(), vec![2])]));
-        assert!(assigned["c"].is_empty());
+        assert_eq!(assigned[&name("b")], BTreeMap::from([("t".into(), vec![2])]));
+        assert!(assigned[&name("c")].is_empty());
     }
 
     #[test]
     fn round_robins() {
         let assigned = Assignor::RoundRobin.assign(&subscriptions(), &partitions());
         assert_eq!(
-            assigned["a"],
+            assigned[&name("a")],
             BTreeMap::from([("t".into(), vec![0, 2]), ("u".into(), vec![0, 1])])
         );
-        assert_eq!(assigned["b"], BTreeMap::from([("t".into(), vec![1])]));
-        assert!(assigned["c"].is_empty());
+        assert_eq!(assigned[&name("b")], BTreeMap::from([("t".into(), vec![1])]));
+        assert!(assigned[&name("c")].is_empty());
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use crate::client::ClientError;
-use crate::types::{Offset, TopicPartition};
+use crate::types::{LeaderEpoch, Offset, TopicPartition};
 use crate::wire::messages::fetch::AbortedTransaction;
 use crate::wire::records::{BatchHeader, ControlType, Record, RecordsError, split};
 
@@ -47,6 +47,13 @@ impl Chunk {
             end = end.max(batch.map_err(wrong)?.header().next_offset());
         }
         Ok(end)
+    }
+
+    /// The leader epoch of the last batch that begins before `offset`; −1 without one.
+    pub(super) fn epoch_before(&self, offset: Offset) -> LeaderEpoch {
+        let headers = split(&self.bytes).map_while(Result::ok).map(|batch| *batch.header());
+        let last = headers.take_while(|header| header.base_offset < offset).last();
+        last.map_or(-1, |header| header.partition_leader_epoch)
     }
 
     /// The ranges of offsets that have records, in order. Only batches that lack some are unpacked.

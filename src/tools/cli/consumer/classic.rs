@@ -4,14 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use super::assignors::Assignor;
+use super::assignors::{Assignor, Name};
 use super::member::Change;
 use super::settings::Settings;
 use super::{RETRY, is_transient};
-use crate::client::offsets::{self, Committer};
+use crate::client::offsets::{self, Committer, Positions};
 use crate::client::{ClientError, Cluster, Connection};
 use crate::error::ErrorCode;
-use crate::types::{Offset, TopicPartition};
+use crate::types::TopicPartition;
 use crate::wire::message::Message;
 use crate::wire::messages::heartbeat::HeartbeatRequest;
 use crate::wire::messages::join_group::{
@@ -40,6 +40,8 @@ pub(super) struct ClassicMember {
     committer: Committer,
     /// Whether this member assigns the partitions.
     is_leader: bool,
+    /// The topics that this member has assigned without subscribing to them, and their numbers of partitions then.
+    topics_of_others: BTreeMap<String, i32>,
     /// Whether the group rebalances and waits for this member to join again.
     is_rebalancing: bool,
     heartbeat_interval: Duration,
@@ -58,6 +60,7 @@ impl ClassicMember {
             assignors: settings.assignors.clone(),
             committer: Committer::default(),
             is_leader: false,
+            topics_of_others: BTreeMap::new(),
             is_rebalancing: false,
             heartbeat_interval: settings.heartbeat_interval,
             next_heartbeat: Instant::now(),
@@ -112,6 +115,7 @@ impl ClassicMember {
     ) -> Result<Vec<TopicPartition>, ClientError> {
         let connection = cluster.group_coordinator(&self.group).await?;
         let joined = self.join_group(&connection).await?;
+        self.topics_of_others.clear();
         let assignments = match self.is_leader && !joined.skip_assignment {
             true => self.assign(cluster, &joined).await?,
             false => Vec::new(),
@@ -232,12 +236,36 @@ impl ClassicMember {
         self.is_leader || self.topics != topics
     }
 
+    pub(super) async fn has_outdated_assignment(
+        &self,
+        cluster: &mut Cluster,
+    ) -> Result<bool, ClientError> {
+        if self.topics_of_others.is_empty() {
+            return Ok(false);
+        }
+        let topics = self.topics_of_others.keys().cloned().collect();
+        Ok(self.partition_counts(cluster, topics).await? != self.topics_of_others)
+    }
+
+    /// The number of partitions of each topic; 0 for one that is missing.
+    async fn partition_counts(
+        &self,
+        cluster: &mut Cluster,
+        topics: Vec<String>,
+    ) -> Result<BTreeMap<String, i32>, ClientError> {
+        let metadata = cluster.metadata(Some(&topics), self.allow_auto_create_topics).await?;
+        let counts = metadata.topics.into_iter().map(|topic| {
+            (topic.name.unwrap_or_default(), i32::try_from(topic.partitions.len()).unwrap_or(0))
+        });
+        Ok(counts.collect())
+    }
+
     pub(super) async fn commit(
         &self,
         cluster: &mut Cluster,
-        positions: &BTreeMap<TopicPartition, Offset>,
+        positions: &Positions,
     ) -> Result<(), ClientError> {
-        offsets::commit(cluster, &self.group, &self.committer, positions).await
+        offsets::commit_positions(cluster, &self.group, &self.committer, positions).await
     }
 
     pub(super) fn next_heartbeat(&self) -> Instant {
@@ -276,7 +304,7 @@ impl ClassicMember {
 
     /// The assignment of every member, as the leader sends it to the coordinator.
     async fn assign(
-        &self,
+        &mut self,
         cluster: &mut Cluster,
         joined: &JoinGroupResponse,
     ) -> Result<Vec<SyncGroupRequestAssignment>, ClientError> {
@@ -285,22 +313,20 @@ impl ClassicMember {
             let subscription =
                 ConsumerProtocolSubscription::decode_versioned(member.metadata.clone());
             let (subscription, _) = subscription?;
-            subscriptions.insert(member.member_id.clone(), subscription.topics);
+            let name = Name::new(&member.member_id, member.group_instance_id.as_deref());
+            subscriptions.insert(name, subscription.topics);
         }
         // The leader also assigns topics that only other members subscribe to.
         let topics: BTreeSet<String> = subscriptions.values().flatten().cloned().collect();
-        let topics: Vec<_> = topics.into_iter().collect();
-        let metadata = cluster.metadata(Some(&topics), self.allow_auto_create_topics).await?;
-        let counts =
-            metadata.topics.into_iter().filter(|topic| topic.error_code == 0).map(|topic| {
-                (topic.name.unwrap_or_default(), i32::try_from(topic.partitions.len()).unwrap_or(0))
-            });
+        let mut counts = self.partition_counts(cluster, topics.into_iter().collect()).await?;
         let chosen =
             |assignor: &&Assignor| joined.protocol_name.as_deref() == Some(assignor.name());
         let assignor = self.assignors.iter().find(chosen).copied().unwrap_or(Assignor::Range);
-        let assigned = assignor.assign(&subscriptions, &counts.collect());
+        let assigned = assignor.assign(&subscriptions, &counts);
+        counts.retain(|topic, _| !self.topics.contains(topic));
+        self.topics_of_others = counts;
         let mut assignments = Vec::new();
-        for (member_id, topics) in assigned {
+        for (name, topics) in assigned {
             let assigned_partitions = topics.into_iter().map(|(topic, partitions)| {
                 TopicPartitions { topic, partitions, ..Default::default() }
             });
@@ -310,7 +336,7 @@ impl ClassicMember {
             };
             let assignment = assignment.encode_versioned(3)?;
             assignments.push(SyncGroupRequestAssignment {
-                member_id,
+                member_id: name.member_id,
                 assignment,
                 ..Default::default()
             });

@@ -3,14 +3,14 @@
 //! After a change a classic member joins again and gets all partitions anew. A member of the consumer protocol receives
 //! its new assignment with a heartbeat.
 
-use std::collections::BTreeMap;
 use std::time::Instant;
 
 use super::classic::ClassicMember;
 use super::modern::ModernMember;
 use super::settings::{Protocol, Settings};
+use crate::client::offsets::Positions;
 use crate::client::{ClientError, Cluster};
-use crate::types::{Offset, TopicPartition};
+use crate::types::TopicPartition;
 
 /// The change that heartbeats have brought.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,6 +86,17 @@ impl Member {
         }
     }
 
+    /// Whether the member assigns topics that only others subscribe to, and their partitions have changed since.
+    pub(super) async fn has_outdated_assignment(
+        &self,
+        cluster: &mut Cluster,
+    ) -> Result<bool, ClientError> {
+        match self {
+            Self::Classic(member) => member.has_outdated_assignment(cluster).await,
+            Self::Modern(_) => Ok(false),
+        }
+    }
+
     /// Whether the group has removed the member. Its partitions belong to others then.
     fn is_removed(&self) -> bool {
         match self {
@@ -107,7 +118,7 @@ impl Member {
     pub(super) async fn commit(
         &mut self,
         cluster: &mut Cluster,
-        positions: &BTreeMap<TopicPartition, Offset>,
+        positions: &Positions,
     ) -> Result<(), ClientError> {
         if positions.is_empty() || self.is_removed() {
             return Ok(());

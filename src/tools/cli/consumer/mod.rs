@@ -10,6 +10,7 @@
 mod assignors;
 mod chunk;
 mod classic;
+mod fetch;
 mod member;
 mod modern;
 mod positions;
@@ -19,20 +20,19 @@ mod subscription;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use tokio::task::JoinSet;
 
 use super::options::Exception;
 use crate::client::cluster::Pause;
+use crate::client::offsets::Positions;
 use crate::client::{ClientError, Cluster};
 use crate::error::ErrorCode;
-use crate::types::{NodeId, Offset, TopicPartition, by_topic};
-use crate::wire::messages::fetch::{
-    FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData,
-};
+use crate::types::{NodeId, Offset, TopicPartition};
 pub(super) use chunk::Chunk;
+use fetch::Fetched;
 use member::{Change, Member};
 pub(super) use modern::is_fenced;
 use positions::Position;
@@ -40,10 +40,6 @@ use settings::Settings;
 use subscription::Found;
 pub(super) use subscription::invalid_topic;
 
-/// The last version of Fetch that names topics.
-const NAMED_VERSION_MAX: i16 = 12;
-/// The size of buffered chunks from which on no more is fetched, in bytes.
-const BUFFERED_BYTES_MAX: usize = 16 << 20;
 /// The longest wait for the coordinator when a consumer ends.
 pub(in crate::cli) const CLOSE_WAIT: Duration = Duration::from_secs(5);
 /// The pause before a failed request is tried again.
@@ -55,9 +51,6 @@ pub(super) enum Event {
     Assigned(Vec<TopicPartition>),
     Revoked(Vec<TopicPartition>),
 }
-
-/// The response to a fetch, with the node that sent it.
-type Fetched = (NodeId, Result<FetchResponse, ClientError>);
 
 /// See the module.
 pub(super) struct Consumer {
@@ -71,16 +64,20 @@ pub(super) struct Consumer {
     assigned: bool,
     /// The start of the next fetch, by partition.
     positions: BTreeMap<TopicPartition, Position>,
-    /// The offset behind the last record that the tool has consumed, by partition.
-    consumed: BTreeMap<TopicPartition, Offset>,
+    /// The positions to commit: behind the last record that the tool has consumed. With automatic commits, a partition
+    /// without such a record stands where its reading began.
+    consumed: Positions,
     last_commit: Instant,
     /// The topics and partitions of the latest metadata.
     found: Found,
     /// The time of the next metadata request.
     next_refresh: Instant,
     fetches: JoinSet<Fetched>,
-    /// The nodes with a fetch under way. There is one at a time, since the next begins at the end of its response.
-    fetching: BTreeSet<NodeId>,
+    /// The nodes with a fetch under way, and the positions that it asks for. There is one at a time, since the next
+    /// begins at the end of its response.
+    fetching: BTreeMap<NodeId, Positions>,
+    /// The time when each partition last brought records.
+    served: BTreeMap<TopicPartition, Instant>,
     /// Fetched chunks that were not handed out yet, the oldest first.
     buffer: VecDeque<Chunk>,
     buffered_bytes: usize,
@@ -104,7 +101,8 @@ impl Consumer {
             found: Found::default(),
             next_refresh: Instant::now(),
             fetches: JoinSet::new(),
-            fetching: BTreeSet::new(),
+            fetching: BTreeMap::new(),
+            served: BTreeMap::new(),
             buffer: VecDeque::new(),
             buffered_bytes: 0,
             events: VecDeque::new(),
@@ -116,18 +114,13 @@ impl Consumer {
         self.events.pop_front()
     }
 
-    /// Records that the tool has consumed everything of `place` before `next`.
-    pub(super) fn mark_consumed(&mut self, place: &TopicPartition, next: Offset) {
-        match self.consumed.get_mut(place) {
-            Some(known) => *known = next,
-            None => {
-                self.consumed.insert(place.clone(), next);
-            }
-        }
+    /// Records that the tool has consumed everything of `chunk` before `next`.
+    pub(super) fn mark_consumed(&mut self, chunk: &Chunk, next: Offset) {
+        self.consumed.insert(chunk.place.clone(), (next, chunk.epoch_before(next)));
     }
 
-    /// The offset behind the last record that the tool has consumed, by partition.
-    pub(super) fn consumed(&self) -> &BTreeMap<TopicPartition, Offset> {
+    /// The positions that a commit sends.
+    pub(super) fn consumed(&self) -> &Positions {
         &self.consumed
     }
 
@@ -253,8 +246,8 @@ impl Consumer {
         tokio::select! {
             Some(fetched) = self.fetches.join_next() => match fetched {
                 Ok((node, answer)) => {
-                    self.fetching.remove(&node);
-                    self.buffer_response(answer?)
+                    let asked = self.fetching.remove(&node).unwrap_or_default();
+                    self.buffer_response(&asked, answer?)
                 }
                 Err(error) => Err(ClientError::Protocol(error.to_string()).into()),
             },
@@ -264,14 +257,19 @@ impl Consumer {
 
     /// Gives all partitions back. The next round joins again.
     async fn revoke(&mut self) {
-        if self.settings.auto_commit
-            && let Some(member) = &mut self.member
-        {
-            // The partitions are still assigned. If the commit fails, the next owner reads some records again.
-            let _ = member.commit(&mut self.cluster, &self.consumed).await;
-        }
+        self.commit_before_revoking().await;
         self.events.push_back(Event::Revoked(self.positions.keys().cloned().collect()));
         self.forget();
+    }
+
+    /// Commits while the partitions are still assigned, if that is automatic. If it fails, the next owner reads some
+    /// records again, so a coordinator that moves is waited for.
+    async fn commit_before_revoking(&mut self) {
+        if self.settings.auto_commit
+            && !matches!(tokio::time::timeout(CLOSE_WAIT, self.commit()).await, Ok(Ok(())))
+        {
+            tracing::warn!("offsets were not committed before a rebalance");
+        }
     }
 
     /// Drops all chunks and fetches: their partitions may belong to another member by now.
@@ -279,127 +277,12 @@ impl Consumer {
         self.fetches.abort_all();
         self.fetches = JoinSet::new();
         self.fetching.clear();
+        self.served.clear();
         self.buffer.clear();
         self.buffered_bytes = 0;
         self.positions.clear();
         self.consumed.clear();
         self.assigned = false;
-    }
-
-    /// Fetches from every leader without a fetch under way, unless enough is buffered.
-    async fn start_fetches(&mut self) -> Result<(), Failure> {
-        if self.buffered_bytes >= BUFFERED_BYTES_MAX || !self.assigned {
-            return Ok(());
-        }
-        let mut leaders: BTreeMap<NodeId, Vec<(TopicPartition, Offset)>> = BTreeMap::new();
-        for (place, position) in &self.positions {
-            if let Position::At(offset) = position
-                && let Some(leader) = self.cluster.leader(&place.topic, place.partition)
-                && !self.fetching.contains(&leader)
-            {
-                leaders.entry(leader).or_default().push((place.clone(), *offset));
-            }
-        }
-        for (leader, places) in leaders {
-            if let Err(error) = self.start_fetch(leader, &places).await {
-                self.skip(places.iter().map(|(place, _)| place), error)?;
-            }
-        }
-        Ok(())
-    }
-
-    async fn start_fetch(
-        &mut self,
-        leader: NodeId,
-        places: &[(TopicPartition, Offset)],
-    ) -> Result<(), ClientError> {
-        let is_named =
-            places.iter().any(|(place, _)| self.cluster.topic_id(&place.topic).is_none());
-        let limit = if is_named { NAMED_VERSION_MAX } else { i16::MAX };
-        let request = self.request(places);
-        let connection = self.cluster.node(leader).await?;
-        let version = connection.version_up_to::<FetchRequest>(limit)?;
-        let answer = connection.start(&request, version)?;
-        self.fetching.insert(leader);
-        self.fetches.spawn(async move {
-            // Dropping the connection would end the fetch.
-            let _connection = connection;
-            (leader, answer.wait().await)
-        });
-        Ok(())
-    }
-
-    fn request(&self, places: &[(TopicPartition, Offset)]) -> FetchRequest {
-        let partition = |(place, fetch_offset): &(TopicPartition, Offset)| FetchPartition {
-            partition: place.partition,
-            fetch_offset: *fetch_offset,
-            partition_max_bytes: self.settings.partition_bytes,
-            ..Default::default()
-        };
-        let topics = by_topic(places.iter().map(|asked| (&asked.0, partition(asked))));
-        let topic = |(topic, partitions): (&str, _)| FetchTopic {
-            topic: topic.to_owned(),
-            topic_id: self.cluster.topic_id(topic).unwrap_or_default(),
-            partitions,
-            ..Default::default()
-        };
-        FetchRequest {
-            max_wait_ms: self.settings.max_wait_ms,
-            min_bytes: self.settings.min_bytes,
-            max_bytes: self.settings.fetch_bytes,
-            isolation_level: i8::from(self.settings.committed_only),
-            topics: topics.into_iter().map(topic).collect(),
-            ..Default::default()
-        }
-    }
-
-    fn buffer_response(&mut self, answer: FetchResponse) -> Result<(), Failure> {
-        ClientError::check(answer.error_code, None)?;
-        for topic in answer.responses {
-            // Topics have names before version 13, and ids from then on.
-            let named = |place: &&TopicPartition| {
-                place.topic == topic.topic
-                    || (topic.topic.is_empty()
-                        && self.cluster.topic_id(&place.topic) == Some(topic.topic_id))
-            };
-            // The topic may have been given back while the fetch was under way.
-            let Some(name) = self.positions.keys().find(named).map(|place| place.topic.clone())
-            else {
-                continue;
-            };
-            for partition in topic.partitions {
-                let place = TopicPartition::new(name.clone(), partition.partition_index);
-                self.buffer_partition(place, partition)?;
-            }
-        }
-        Ok(())
-    }
-
-    fn buffer_partition(
-        &mut self,
-        place: TopicPartition,
-        partition: PartitionData,
-    ) -> Result<(), Failure> {
-        if partition.error_code == ErrorCode::OffsetOutOfRange.code() {
-            let reset = Position::Time(self.reset_of(&place)?);
-            self.positions.insert(place, reset);
-            return Ok(());
-        }
-        if let Err(error) = ClientError::check(partition.error_code, None) {
-            return self.skip([&place], error);
-        }
-        let bytes = partition.records.unwrap_or_default();
-        let Some(Position::At(position)) = self.positions.get_mut(&place) else { return Ok(()) };
-        if bytes.is_empty() {
-            return Ok(());
-        }
-        let aborted = partition.aborted_transactions.unwrap_or_default();
-        let aborted = self.settings.committed_only.then_some(aborted);
-        let chunk = Chunk { aborted, ..Chunk::new(place, *position, bytes) };
-        *position = chunk.end()?;
-        self.buffered_bytes += chunk.size();
-        self.buffer.push_back(chunk);
-        Ok(())
     }
 
     async fn commit_if_due(&mut self) {
@@ -422,6 +305,10 @@ impl Consumer {
         let mut pause = Pause::until(self.deadline);
         loop {
             match member.commit(&mut self.cluster, &self.consumed).await {
+                // A deleted topic does not come back, and the offsets of the others were taken.
+                Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {
+                    return Err(error.into());
+                }
                 Err(error) if error.is_retriable() && pause.again().await => {}
                 other => return Ok(other?),
             }

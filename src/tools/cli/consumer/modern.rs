@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 use super::member::Change;
 use super::settings::Settings;
 use super::{RETRY, is_transient};
-use crate::client::offsets::{self, Committer};
+use crate::client::offsets::{self, Committer, Positions};
 use crate::client::{ClientError, Cluster};
 use crate::error::{ApiError, ErrorCode};
-use crate::types::{Offset, PartitionId, TopicPartition, Uuid};
+use crate::types::{PartitionId, TopicPartition, Uuid};
 use crate::wire::messages::consumer_group_heartbeat::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, TopicPartitions,
 };
@@ -132,11 +132,12 @@ impl ModernMember {
     pub(super) async fn commit(
         &mut self,
         cluster: &mut Cluster,
-        positions: &BTreeMap<TopicPartition, Offset>,
+        positions: &Positions,
     ) -> Result<(), ClientError> {
         let mut tries = 0;
         loop {
-            match offsets::commit(cluster, &self.group, &self.committer, positions).await {
+            match offsets::commit_positions(cluster, &self.group, &self.committer, positions).await
+            {
                 Err(error)
                     if error.code() == Some(ErrorCode::StaleMemberEpoch) && tries < STALE_MAX =>
                 {

@@ -8,9 +8,10 @@ use super::settings::{Start, Subject};
 use super::{Consumer, Failure, RETRY, is_transient};
 use crate::cli::options::Exception;
 use crate::client::ClientError;
-use crate::client::offsets::{LATEST, committed, list_offsets};
+use crate::client::offsets::{LATEST, list_offsets, stable_committed};
 use crate::clock::Clock;
-use crate::types::{Millis, NodeId, Offset, TopicPartition};
+use crate::error::ErrorCode;
+use crate::types::{LeaderEpoch, Millis, NodeId, Offset, TopicPartition};
 
 /// The start of a partition's next fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -19,7 +20,8 @@ pub(super) enum Position {
     Committed,
     /// The first record of this time or later. The leader knows its offset.
     Time(Millis),
-    At(Offset),
+    /// An offset, and the leader epoch of the record before it, or −1.
+    At(Offset, LeaderEpoch),
 }
 
 impl Consumer {
@@ -27,12 +29,24 @@ impl Consumer {
     pub(super) fn begin(&mut self, places: &[TopicPartition]) {
         let position = match self.settings.subject {
             Subject::Partition(_, _, start) | Subject::Whole(_, start) => match start {
-                Start::At(offset) => Position::At(offset),
+                Start::At(offset) => Position::At(offset, -1),
                 Start::Time(time) => Position::Time(time),
             },
             Subject::Topic(_) | Subject::Include(_) => Position::Committed,
         };
         self.positions.extend(places.iter().map(|place| (place.clone(), position)));
+    }
+
+    /// Moves the position of a partition without reading. Automatic commits take the new offset, also where no record
+    /// follows: else the group would begin at the end again, and skip the records that came in between.
+    pub(super) fn seek(&mut self, place: TopicPartition, position: Position) {
+        match position {
+            Position::At(offset, epoch) if self.settings.auto_commit => {
+                self.consumed.insert(place.clone(), (offset, epoch))
+            }
+            _ => self.consumed.remove(&place),
+        };
+        self.positions.insert(place, position);
     }
 
     /// Asks for the offsets of positions that have none yet.
@@ -53,8 +67,8 @@ impl Consumer {
                     for (place, offset) in found {
                         match offset {
                             // No record is that young: begin with the next one.
-                            Ok(..0) => drop(self.positions.insert(place, Position::Time(LATEST))),
-                            Ok(offset) => drop(self.positions.insert(place, Position::At(offset))),
+                            Ok(..0) => self.seek(place, Position::Time(LATEST)),
+                            Ok(offset) => self.seek(place, Position::At(offset, -1)),
                             Err(error) => self.skip([&place], error)?,
                         }
                     }
@@ -72,15 +86,15 @@ impl Consumer {
             return Ok(());
         }
         let found = match (&self.settings.group, &self.member) {
-            (Some(group), Some(_)) => committed(&mut self.cluster, group, Some(&open)).await?,
+            (Some(group), Some(_)) => stable_committed(&mut self.cluster, group, &open).await?,
             _ => BTreeMap::new(),
         };
         for place in open {
             let position = match found.get(&place) {
-                Some(committed) => Position::At(committed.offset),
+                Some(committed) => Position::At(committed.offset, committed.leader_epoch),
                 None => Position::Time(self.reset_of(&place)?),
             };
-            self.positions.insert(place, position);
+            self.seek(place, position);
         }
         Ok(())
     }
@@ -102,7 +116,9 @@ impl Consumer {
         places: impl IntoIterator<Item = &'a TopicPartition>,
         error: ClientError,
     ) -> Result<(), Failure> {
-        if !is_transient(&error) {
+        // The leader may have left the cluster since metadata named it.
+        let may_pass = [ErrorCode::BrokerNotAvailable, ErrorCode::UnknownServerError];
+        if !is_transient(&error) && !error.code().is_some_and(|code| may_pass.contains(&code)) {
             return Err(error.into());
         }
         tracing::debug!(%error, "partitions are passed over");

@@ -25,11 +25,7 @@ impl Consumer {
     }
 
     async fn revoke_partitions(&mut self, gone: Vec<TopicPartition>) {
-        if self.settings.auto_commit
-            && let Some(member) = &mut self.member
-        {
-            let _ = member.commit(&mut self.cluster, &self.consumed).await;
-        }
+        self.commit_before_revoking().await;
         // The partition may come back later, with another position than the one of a fetch under way.
         self.fetches.abort_all();
         self.fetches = JoinSet::new();
@@ -39,6 +35,7 @@ impl Consumer {
         for place in &gone {
             self.positions.remove(place);
             self.consumed.remove(place);
+            self.served.remove(place);
         }
         self.events.push_back(Event::Revoked(gone));
     }

@@ -57,7 +57,11 @@ impl Consumer {
                 }
                 self.found = found;
             }
-            Some(_) => {}
+            Some(member) => {
+                if member.has_outdated_assignment(&mut self.cluster).await? {
+                    self.revoke().await;
+                }
+            }
             // Metadata may lack partitions for a moment: keep those that were found before.
             None => self.assigned = !self.positions.is_empty(),
         }

@@ -73,6 +73,16 @@ struct State {
     heartbeats: u32,
     /// The generation of each commit, and the offset in the first partition that it names.
     commits: Vec<(i32, Offset)>,
+    /// The latest committed offset and leader epoch of each partition.
+    committed: BTreeMap<i32, (Offset, i32)>,
+    /// Whether a transaction is about to commit offsets for the group.
+    is_unstable: bool,
+    /// The epoch of all leaders. All records are of epoch 0.
+    leader_epoch: i32,
+    /// The offset at which a leader of a later epoch has truncated its log.
+    truncated_to: Option<Offset>,
+    /// The partitions of the latest fetch, in order.
+    fetched: Vec<i32>,
 }
 
 impl State {
@@ -131,18 +141,45 @@ impl State {
                 asked.answer::<ConsumerGroupHeartbeatRequest>(&answer)
             }
             ApiKey::OffsetFetch => {
-                asked.answer::<OffsetFetchRequest>(&OffsetFetchResponse::default())
+                let waits = self.is_unstable && asked.read::<OffsetFetchRequest>().require_stable;
+                let error_code = if waits { ErrorCode::UnstableOffsetCommit.code() } else { 0 };
+                let answer = OffsetFetchResponse { error_code, ..Default::default() };
+                asked.answer::<OffsetFetchRequest>(&answer)
             }
             ApiKey::OffsetCommit => {
-                let commit: OffsetCommitRequest = asked.read();
-                let offset = commit.topics[0].partitions[0].committed_offset;
-                self.commits.push((commit.generation_id_or_member_epoch, offset));
+                self.commit(&asked.read());
                 asked.answer::<OffsetCommitRequest>(&OffsetCommitResponse::default())
             }
             ApiKey::ListOffsets => asked.answer::<ListOffsetsRequest>(&begins(&asked.read())),
-            ApiKey::Fetch => asked.answer::<FetchRequest>(&fetched(&asked.read())),
+            ApiKey::Fetch => asked.answer::<FetchRequest>(&self.fetch(&asked.read())),
             _ => None,
         }
+    }
+
+    fn commit(&mut self, commit: &OffsetCommitRequest) {
+        let partitions = &commit.topics[0].partitions;
+        self.commits.push((commit.generation_id_or_member_epoch, partitions[0].committed_offset));
+        for partition in partitions {
+            let position = (partition.committed_offset, partition.committed_leader_epoch);
+            self.committed.insert(partition.partition_index, position);
+        }
+    }
+
+    fn fetch(&mut self, asked: &FetchRequest) -> FetchResponse {
+        let partitions = &asked.topics[0].partitions;
+        self.fetched = partitions.iter().map(|partition| partition.partition).collect();
+        let mut answer = fetched(asked);
+        for (asked, data) in partitions.iter().zip(&mut answer.responses[0].partitions) {
+            if asked.current_leader_epoch != self.leader_epoch {
+                (data.error_code, data.records) = (ErrorCode::FencedLeaderEpoch.code(), None);
+            } else if let Some(end_offset) = self.truncated_to
+                && asked.last_fetched_epoch == 0
+                && asked.fetch_offset > end_offset
+            {
+                (data.diverging_epoch.epoch, data.diverging_epoch.end_offset) = (0, end_offset);
+            }
+        }
+        answer
     }
 
     fn metadata(&self) -> MetadataResponse {
@@ -154,7 +191,13 @@ impl State {
         };
         let partitions = self.led.iter().zip(0..).map(|(led, partition_index)| {
             let leader_id = if *led { 1 } else { -1 };
-            MetadataResponsePartition { partition_index, leader_id, ..Default::default() }
+            let leader_epoch = self.leader_epoch;
+            MetadataResponsePartition {
+                partition_index,
+                leader_id,
+                leader_epoch,
+                ..Default::default()
+            }
         });
         let missing =
             if self.led.is_empty() { ErrorCode::UnknownTopicOrPartition.code() } else { 0 };
@@ -199,7 +242,7 @@ fn begins(asked: &ListOffsetsRequest) -> ListOffsetsResponse {
 fn fetched(asked: &FetchRequest) -> FetchResponse {
     let responses = asked.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|partition| {
-            let mut batch = BatchBuilder::new();
+            let mut batch = BatchBuilder::new().partition_leader_epoch(0);
             (0..RECORDS).for_each(|_| batch.append(1, None, Some(b"v")));
             let records = (partition.fetch_offset < RECORDS).then(|| batch.build());
             let partition_index = partition.partition;
@@ -280,17 +323,16 @@ fn a_member_stays_while_its_records_are_used() {
     run(async {
         let (mut consumer, state) = start(&[true]).await;
         let chunk = next(&mut consumer).await;
-        consumer.mark_consumed(&chunk.place, 2);
+        consumer.mark_consumed(&chunk, 2);
         let slow = async {
-            let is_alive = |state: &State| state.heartbeats >= 3 && !state.commits.is_empty();
+            let is_alive = |state: &State| state.heartbeats >= 3 && state.commits.contains(&(1, 2));
             while !is_alive(&state.lock()) {
                 tokio::time::sleep(Duration::from_millis(1)).await;
             }
         };
         consumer.run_while_heartbeating(slow).await;
         assert!(consumer.is_assigned(&chunk.place).await.expect("nothing is wrong"));
-        let state = state.lock();
-        assert_eq!((state.joins, state.commits[0]), (1, (1, 2)));
+        assert_eq!(state.lock().joins, 1);
     });
 }
 
@@ -312,7 +354,7 @@ fn a_member_that_is_lost_commits_nothing() {
     run(async {
         let (mut consumer, state) = start(&[true]).await;
         let chunk = next(&mut consumer).await;
-        consumer.mark_consumed(&chunk.place, 2);
+        consumer.mark_consumed(&chunk, 2);
         state.lock().heartbeat_errors = vec![ErrorCode::UnknownMemberId];
         poll_until(&mut consumer, &state, |state| state.joins == 2).await;
         assert!(state.lock().commits.iter().all(|(generation, _)| *generation == 1));
@@ -339,7 +381,7 @@ fn a_partition_without_a_leader_keeps_no_other_waiting() {
         let (mut consumer, state) = start(&[false, true]).await;
         let chunk = next(&mut consumer).await;
         assert_eq!(chunk.place, place(1));
-        consumer.mark_consumed(&chunk.place, RECORDS);
+        consumer.mark_consumed(&chunk, RECORDS);
         assert!(consumer.event().is_none());
         state.lock().led = vec![true; 2];
         assert_eq!(next(&mut consumer).await.place, place(0));
@@ -352,7 +394,7 @@ fn a_cluster_that_is_gone_does_not_hold_up_the_end() {
     run(async {
         let (mut consumer, state) = start(&[true]).await;
         let chunk = next(&mut consumer).await;
-        consumer.mark_consumed(&chunk.place, 2);
+        consumer.mark_consumed(&chunk, 2);
         while consumer.event().is_some() {}
         state.lock().is_silent = true;
         // From here on time passes as soon as there is nothing but to wait.
@@ -424,5 +466,51 @@ fn a_reset_by_duration_without_younger_records_begins_at_the_end() {
         let (mut consumer, _) =
             start_with(&[true], ("auto.offset.reset", "by_duration:PT1S")).await;
         assert_eq!(next(&mut consumer).await.position, 0);
+    });
+}
+
+#[test]
+fn partitions_without_consumed_records_are_committed_where_they_began() {
+    run(async {
+        let (mut consumer, state) = start(&[true, true]).await;
+        let chunk = next(&mut consumer).await;
+        consumer.mark_consumed(&chunk, 2);
+        // The node does not answer LeaveGroup.
+        consumer.commit().await.expect("nothing is wrong");
+        assert_eq!(state.lock().committed, BTreeMap::from([(0, (2, 0)), (1, (0, -1))]));
+    });
+}
+
+#[test]
+fn reading_begins_when_no_transaction_changes_the_offsets() {
+    run(async {
+        let (mut consumer, state) = start(&[true]).await;
+        state.lock().is_unstable = true;
+        poll_until(&mut consumer, &state, |state| state.heartbeats >= 3).await;
+        assert!(state.lock().fetched.is_empty());
+        state.lock().is_unstable = false;
+        assert_eq!(next(&mut consumer).await.place, place(0));
+    });
+}
+
+#[test]
+fn reading_goes_on_where_a_new_leader_has_truncated_its_log() {
+    run(async {
+        let (mut consumer, state) = start(&[true]).await;
+        assert_eq!(next(&mut consumer).await.position, 0);
+        state.lock().leader_epoch = 1;
+        state.lock().truncated_to = Some(1);
+        assert_eq!(next(&mut consumer).await.position, 1);
+    });
+}
+
+#[test]
+fn the_partition_that_has_waited_longest_is_fetched_first() {
+    run(async {
+        let (mut consumer, state) = start(&[false, true]).await;
+        assert_eq!(next(&mut consumer).await.place, place(1));
+        state.lock().led = vec![true; 2];
+        assert_eq!(next(&mut consumer).await.place, place(0));
+        poll_until(&mut consumer, &state, |state| state.fetched == [1, 0]).await;
     });
 }
