@@ -37,6 +37,8 @@ pub(super) struct Batch<T> {
     pub(super) packed: f64,
     /// Whether the broker has refused it because records before it are missing.
     pub(super) out_of_order: bool,
+    /// The size that counts against `batch.size`, in bytes.
+    counted: usize,
     /// The number of the partition's records before it.
     number: u64,
     /// The sequence in the sealed bytes.
@@ -61,6 +63,7 @@ impl<T> Batch<T> {
             record_bytes_max: 0,
             packed: 1.0,
             out_of_order: false,
+            counted: 0,
             number,
             sequence: None,
             contents: Contents::Open(Box::new(builder)),
@@ -140,6 +143,14 @@ fn reopened(bytes: &[u8], range: Range<usize>) -> Contents {
     Contents::Open(Box::new(builder))
 }
 
+/// The effect of a record on its batch.
+pub(super) struct Pushed {
+    /// The growth of the batch, in bytes.
+    pub(super) bytes: usize,
+    /// Whether the batch is ready to send.
+    pub(super) is_full: bool,
+}
+
 /// The batches of one partition.
 pub(super) struct Queue<T> {
     partition: PartitionId,
@@ -169,14 +180,14 @@ impl<T> Queue<T> {
         }
     }
 
-    /// Appends a record. Whether its batch is full.
+    /// Appends a record.
     pub(super) fn push(
         &mut self,
         record: &Record<'_>,
         weight: usize,
         tag: T,
         settings: &Settings,
-    ) -> bool {
+    ) -> Pushed {
         // A record that is too large must not take others with it.
         if self.open.as_ref().is_some_and(|open| open.size() + weight > settings.request_bytes_max)
         {
@@ -185,13 +196,19 @@ impl<T> Queue<T> {
         let number = self.next_number;
         let batch = self.open.get_or_insert_with(|| Batch::new(self.partition, number, settings));
         let size = batch.push(record, tag);
+        let bytes = size.saturating_sub(std::mem::replace(&mut batch.counted, size));
         batch.weight += weight;
         batch.record_bytes_max = batch.record_bytes_max.max(weight);
-        let full = size >= settings.batch_bytes || settings.send_now;
-        if full {
+        let is_full = size >= settings.batch_bytes || settings.send_now;
+        if is_full {
             self.close();
         }
-        full
+        Pushed { bytes, is_full }
+    }
+
+    /// Whether a batch takes more records.
+    pub(super) fn is_open(&self) -> bool {
+        self.open.is_some()
     }
 
     /// Makes the open batch ready to send.

@@ -29,7 +29,7 @@ impl<T: Send + 'static> Producer<T> {
             self.identity = Some(self.new_identity().await?);
         }
         self.connect(count).await;
-        self.queues = (0..).take(count).map(Queue::new).collect();
+        self.set_partitions(count);
         let mut random = [0; 4];
         let _ = getrandom::fill(&mut random);
         self.sticky = u32::from_le_bytes(random) as usize % count;
@@ -37,12 +37,39 @@ impl<T: Send + 'static> Producer<T> {
         Ok(())
     }
 
-    /// Chooses the next partition for records without a key, if possible one whose leader can be reached.
-    pub(super) fn switch_partition(&mut self) {
-        let count = self.queues.len();
-        let mut others = (1..=count).map(|step| (self.sticky + step) % count);
-        let reached = others.find(|index| self.reachable_leader(*index).is_some());
-        self.sticky = reached.unwrap_or(self.sticky);
+    /// Takes in the number of partitions, which is not 0.
+    pub(super) fn set_partitions(&mut self, count: usize) {
+        let known = self.queues.len();
+        self.queues.extend((0..).take(count).skip(known).map(Queue::new));
+        self.partitions = count;
+        self.schedule_refresh();
+    }
+
+    fn schedule_refresh(&mut self) {
+        self.next_refresh = Instant::now() + self.settings.config.metadata_max_age().max(RETRY);
+    }
+
+    /// Asks for new metadata after `metadata.max.age.ms`. Partitions may have been added, and keys must then go to
+    /// the same ones as those of other producers.
+    pub(super) async fn look_for_partitions(&mut self) {
+        // After an error the old metadata serves until the next time, or until a batch fails with it.
+        let _ = timeout(CONNECT_MAX.1.min(self.settings.max_block), self.ask_metadata()).await;
+        self.schedule_refresh();
+    }
+
+    async fn ask_metadata(&mut self) -> Result<(), ClientError> {
+        let answer = self.cluster.metadata(Some(std::slice::from_ref(&self.topic)), false).await?;
+        if let Some(count @ 1..) = answer.topics.first().map(|topic| topic.partitions.len()) {
+            self.set_partitions(count);
+        }
+        self.connect(self.queues.len()).await;
+        self.stale = false;
+        self.leaderless = None;
+        self.metrics.metadata_came();
+        if self.sticky >= self.partitions || self.reachable_leader(self.sticky).is_none() {
+            self.switch_partition();
+        }
+        Ok(())
     }
 
     async fn new_identity(&mut self) -> Result<(i64, i16), Exception> {
@@ -127,19 +154,7 @@ impl<T: Send + 'static> Producer<T> {
         let oldest = self.queues.iter().filter_map(Queue::waits_since).min();
         let waited = oldest.map(|since| since.elapsed()).unwrap_or_default();
         let time_left = self.settings.delivery_timeout.saturating_sub(waited);
-        let topic = self.topic.clone();
-        let asked = async {
-            self.cluster.metadata(Some(&[topic]), false).await?;
-            self.connect(self.queues.len()).await;
-            Ok::<_, ClientError>(())
-        };
-        if let Ok(Ok(())) = timeout(time_left, asked).await {
-            self.stale = false;
-            self.leaderless = None;
-            self.metrics.metadata_came();
-            if self.reachable_leader(self.sticky).is_none() {
-                self.switch_partition();
-            }
-        }
+        // After an error the producer stays stale, and the next poll asks again.
+        let _ = timeout(time_left, self.ask_metadata()).await;
     }
 }

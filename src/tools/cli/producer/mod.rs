@@ -1,12 +1,13 @@
 //! A producer to one topic for the tools: batches, several requests under way, retries in order, idempotence.
 //!
 //! One task drives it. [`Producer::send`] buffers a record, and waits only while the buffer is full. [`Producer::done`]
-//! returns the outcome of each batch. `metadata` finds the partitions and their leaders, `sender` exchanges requests
-//! with them.
+//! returns the outcome of each batch. `metadata` finds the partitions and their leaders, `partitioning` chooses among
+//! them, and `sender` exchanges requests with the leaders.
 
 mod batch;
 mod metadata;
 pub(super) mod metrics;
+mod partitioning;
 mod sender;
 pub(super) mod settings;
 pub(super) mod transactions;
@@ -19,15 +20,14 @@ use tokio::task::JoinSet;
 
 use super::options::Exception;
 use super::tool;
-use crate::client::partitioner::partition_of;
 use crate::client::{Cluster, Connection};
 use crate::error::ErrorCode;
 use crate::types::{Millis, NodeId, Offset, PartitionId};
-use batch::Queue;
+use batch::{Pushed, Queue};
 use metadata::CONNECT_MAX;
 use metrics::Metrics;
 use sender::Completed;
-use settings::{Partitioning, Settings};
+use settings::Settings;
 
 const RETRY: Duration = Duration::from_millis(100);
 /// The time that a partition may have no leader before the others wait for new metadata.
@@ -69,7 +69,13 @@ pub(super) struct Producer<T> {
     cluster: Cluster,
     connections: HashMap<NodeId, Arc<Connection>>,
     queues: Vec<Queue<T>>,
+    /// The number of partitions in the latest metadata. There are more queues if the topic was made anew with fewer.
+    partitions: usize,
+    /// The partition for records without a key, and the bytes that they have added to its batches.
     sticky: usize,
+    sticky_bytes: usize,
+    /// The time at which metadata is asked for again although nothing was wrong with it.
+    next_refresh: Instant,
     identity: Option<(i64, i16)>,
     requests: JoinSet<Completed<T>>,
     in_flight: HashMap<NodeId, usize>,
@@ -106,7 +112,10 @@ impl<T: Send + 'static> Producer<T> {
             cluster,
             connections: HashMap::new(),
             queues: Vec::new(),
+            partitions: 0,
             sticky: 0,
+            sticky_bytes: 0,
+            next_refresh: Instant::now(),
             identity: None,
             requests: JoinSet::new(),
             in_flight: HashMap::new(),
@@ -126,17 +135,14 @@ impl<T: Send + 'static> Producer<T> {
     pub(super) async fn send(&mut self, record: Record<'_>, tag: T) -> Result<(), Exception> {
         if self.queues.is_empty() {
             self.prepare().await?;
+        } else if Instant::now() >= self.next_refresh {
+            self.look_for_partitions().await;
         }
         let size = record.size();
         if size > self.settings.request_bytes_max {
             return Err(self.too_large(size));
         }
-        let key = record.key.filter(|_| self.settings.partitioning == Partitioning::ByKey);
-        let index = match key {
-            Some(key) => partition_of(key, u32::try_from(self.queues.len()).unwrap_or(1)) as usize,
-            // One partition takes all until its batch is full, then the next: few, large batches (KIP-480).
-            None => self.sticky,
-        };
+        let index = self.choose_partition(&record);
         if self.identity.is_none() && self.settings.transactional_id.is_some() {
             return Err(self.uninitialised(index));
         }
@@ -144,14 +150,11 @@ impl<T: Send + 'static> Producer<T> {
             self.wait_for_room(size).await?;
         }
         let Some(queue) = self.queues.get_mut(index) else { return Ok(()) };
-        let full = queue.push(&record, size, tag, &self.settings);
+        let Pushed { bytes, is_full } = queue.push(&record, size, tag, &self.settings);
+        self.count_unkeyed(&record, bytes);
         self.buffered_bytes += size;
         self.bytes_since_look += size;
-        let is_round_robin = self.settings.partitioning == Partitioning::RoundRobin;
-        if is_round_robin || (full && key.is_none()) {
-            self.switch_partition();
-        }
-        if full {
+        if is_full {
             self.start();
         }
         // A caller that never waits must take responses, too.
@@ -278,7 +281,7 @@ mod tests {
         settings.idempotent = false;
         change(&mut settings);
         let mut producer = Producer::new(settings, "t");
-        producer.queues = vec![Queue::new(0)];
+        producer.set_partitions(1);
         (producer, socket)
     }
 

@@ -416,4 +416,35 @@ mod tests {
             assert!(partition == 0 && why.starts_with("Expiring 1 record(s) for t-0:"), "{why}");
         });
     }
+
+    #[test]
+    fn records_without_keys_change_the_partition_after_the_bytes_of_a_batch() {
+        run(async {
+            for send_now in [false, true] {
+                let node = Node { leaders: vec![1; 3], ..Node::default() };
+                // A batch of one empty record has 68 bytes.
+                let (mut producer, _) = start(node, &[("batch.size", "200")]).await;
+                producer.settings.send_now = send_now;
+                let mut partitions = Vec::new();
+                for _ in 0..9 {
+                    partitions.push(send(&mut producer, None).await.0);
+                }
+                let runs: Vec<_> = partitions.chunk_by(PartialEq::eq).map(<[_]>::len).collect();
+                assert_eq!(runs, [3, 3, 3], "{partitions:?}");
+            }
+        });
+    }
+
+    #[test]
+    fn keys_go_to_partitions_that_were_added() {
+        run(async {
+            let node = Node { leaders: vec![1], ..Node::default() };
+            let (mut producer, node) = start(node, &[("metadata.max.age.ms", "0")]).await;
+            assert_eq!(send(&mut producer, Some(b"abc")).await, (0, String::new()));
+            node.lock().leaders = vec![1; 2];
+            while send(&mut producer, Some(b"abc")).await.0 != 1 {
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        });
+    }
 }

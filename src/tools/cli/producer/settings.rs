@@ -14,9 +14,9 @@ const ROUND_ROBIN: &str = "org.apache.kafka.clients.producer.RoundRobinPartition
 /// How records are spread over the partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Partitioning {
-    /// By the hash of the key; without a key a partition takes all until its batch is full.
+    /// By the hash of the key; without a key as `Sticky`.
     ByKey,
-    /// A partition takes all until its batch is full.
+    /// A partition takes all until it has had `batch.size` bytes.
     Sticky,
     /// Each record goes to the next partition.
     RoundRobin,
