@@ -211,7 +211,7 @@ mod tests {
     #[test]
     fn each_member_has_an_id() {
         let ids = |line: &str| {
-            let line = format!("--bootstrap-server h:1 --topic t --num-records 1 {line}");
+            let line = format!("--bootstrap-server 127.0.0.1:1 --topic t --num-records 1 {line}");
             let args: Vec<_> = line.split_whitespace().map(str::to_owned).collect();
             let Ok((given, _)) = options(&args) else { panic!("it makes sense") };
             let settings = settings(&given).expect("they make sense");

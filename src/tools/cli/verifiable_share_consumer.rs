@@ -322,7 +322,7 @@ mod tests {
     use crate::types::TopicPartition;
 
     fn parse(line: &str) -> Result<(Mode, Vec<AcknowledgeType>), String> {
-        let line = format!("--bootstrap-server h:1 --topic t --group-id g {line}");
+        let line = format!("--bootstrap-server 127.0.0.1:1 --topic t --group-id g {line}");
         let args: Vec<_> = line.split_whitespace().map(str::to_owned).collect();
         match TOOL.parse(&args).and_then(|parsed| options(&parsed)) {
             Ok(Ok((_, options))) => Ok((options.mode, options.pattern)),

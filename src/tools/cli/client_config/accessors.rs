@@ -64,6 +64,7 @@ macro_rules! accessors {
 
 accessors! {
     // Every client.
+    bootstrap_resolve_timeout: ms = "bootstrap.resolve.timeout.ms";
     bootstrap_servers: list = "bootstrap.servers";
     client_id_text: text = "client.id";
     default_api_timeout: ms = "default.api.timeout.ms";

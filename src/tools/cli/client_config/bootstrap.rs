@@ -1,7 +1,14 @@
-//! The entries of `bootstrap.servers` as addresses. Looks up no name.
+//! The entries of `bootstrap.servers` as addresses, and the check that their names exist.
+
+use std::net::ToSocketAddrs;
+use std::time::{Duration, Instant};
 
 use super::security::{self, Choice};
+use crate::cli::tool::log_warning;
 use crate::types::host_port;
+
+/// The pause before names are looked up again.
+const LOOKUP_PAUSE: Duration = Duration::from_millis(100);
 
 /// `host:port` of each entry, which may begin with a protocol such as `PLAINTEXT://`. The error is what Kafka says.
 ///
@@ -24,6 +31,36 @@ pub(super) fn addresses(entries: &[String], protocol: Choice) -> Result<Vec<Stri
         Ok(host_port(host, port))
     };
     entries.iter().map(parse).collect()
+}
+
+/// Whether the system knows the host of `host:port`.
+pub(super) fn look_up(address: &str) -> bool {
+    address.to_socket_addrs().is_ok()
+}
+
+/// Fails unless the host of some address is known within `patience`: a mistyped name must not cost a call's whole
+/// time. The error is Kafka's. Connections look the names up again.
+pub(super) fn resolve(
+    addresses: &[String],
+    patience: Duration,
+    mut is_known: impl FnMut(&str) -> bool,
+) -> Result<(), String> {
+    let start = Instant::now();
+    while !addresses.iter().any(|address| is_known(address)) {
+        if start.elapsed() < patience {
+            std::thread::sleep(LOOKUP_PAUSE);
+            continue;
+        }
+        for address in addresses {
+            let host = address.rsplit_once(':').map_or("", |(host, _)| host);
+            let why = format!(
+                "Couldn't resolve server {address} from bootstrap.servers as DNS resolution failed for {host}"
+            );
+            log_warning(&why, "org.apache.kafka.clients.ClientUtils");
+        }
+        return Err("No resolvable bootstrap urls given in bootstrap.servers".to_owned());
+    }
+    Ok(())
 }
 
 /// The protocol, which may be missing, the host without brackets, and the digits of the port.
@@ -83,5 +120,15 @@ mod tests {
         let plain =
             addresses(&["SSL://h:1".to_owned()], Choice::Given(SecurityProtocol::Plaintext));
         assert_eq!(plain, Ok(vec!["h:1".to_owned()]));
+    }
+
+    #[test]
+    fn one_known_host_is_needed() {
+        let addresses = ["a:1".to_owned(), "b:1".to_owned()];
+        assert_eq!(resolve(&addresses, Duration::ZERO, |address| address == "b:1"), Ok(()));
+        let says = resolve(&addresses, Duration::ZERO, |_| false).expect_err("none is known");
+        assert!(says.starts_with("No resolvable bootstrap urls"), "{says}");
+        let mut answers = [false, false, true].into_iter();
+        assert_eq!(resolve(&addresses, Duration::MAX, |_| answers.next() == Some(true)), Ok(()));
     }
 }

@@ -177,6 +177,12 @@ impl ClientConfig {
         config.security = security::load(protocol, &setting).map_err(|why| {
             client.not_constructed(&Exception::new("org.apache.kafka.common.KafkaException", why))
         })?;
+        bootstrap::resolve(
+            &config.bootstrap,
+            config.bootstrap_resolve_timeout(),
+            bootstrap::look_up,
+        )
+        .map_err(|message| client.not_constructed(&config_exception(message)))?;
         let is_known = |name: &str| {
             name.starts_with("config.providers.")
                 || security::OWN.contains(&name)

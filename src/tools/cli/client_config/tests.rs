@@ -3,7 +3,7 @@
 use super::*;
 
 fn config(client: Client, text: &str) -> Result<ClientConfig, Exception> {
-    let pairs = text.split(';').chain(["bootstrap.servers=h:1"]);
+    let pairs = text.split(';').chain(["bootstrap.servers=127.0.0.1:1"]);
     let pairs = pairs.filter_map(|pair| pair.split_once('='));
     let properties = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
     ClientConfig::new(client, &properties)
@@ -95,8 +95,8 @@ fn bootstrap_servers_are_checked_at_once() {
         let config = ClientConfig::new(client, &vec![server]);
         config.map(|config| config.bootstrap).map_err(|thrown| (thrown.message, thrown.causes))
     };
-    let wanted = Ok(vec!["h:1".to_owned(), "[::1]:2".to_owned()]);
-    assert_eq!(new(Client::Admin, " PLAINTEXT://h:1 , [::1]:2 "), wanted);
+    let wanted = Ok(vec!["127.0.0.1:1".to_owned(), "[::1]:2".to_owned()]);
+    assert_eq!(new(Client::Admin, " PLAINTEXT://127.0.0.1:1 , [::1]:2 "), wanted);
     for (client, servers, outer, inner) in [
         (Client::Producer, "h", "Failed to construct kafka producer", "Invalid url"),
         (Client::Consumer, "h", "Failed to construct kafka consumer", "Invalid url"),

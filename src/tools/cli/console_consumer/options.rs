@@ -190,7 +190,7 @@ mod tests {
 
     #[test]
     fn complaints() {
-        let says = |line: &str| match parse(&format!("--bootstrap-server x:1 {line}")) {
+        let says = |line: &str| match parse(&format!("--bootstrap-server 127.0.0.1:1 {line}")) {
             Err(Stop::Usage(text)) => text,
             Err(Stop::Throw(thrown)) => thrown.message,
             _ => panic!("it makes no sense"),
@@ -212,11 +212,11 @@ mod tests {
 
     #[test]
     fn where_to_begin() {
-        let options = |line: &str| match parse(&format!("--bootstrap-server x:1 --topic t {line}"))
-        {
-            Ok(options) => options,
-            Err(stop) => panic!("{stop:?}"),
-        };
+        let options =
+            |line: &str| match parse(&format!("--bootstrap-server 127.0.0.1:1 --topic t {line}")) {
+                Ok(options) => options,
+                Err(stop) => panic!("{stop:?}"),
+            };
         assert_eq!(options("--from-beginning").consumer.reset, Some(Reset::Earliest));
         let plain = options("").consumer;
         assert_eq!((plain.reset, plain.auto_commit), (Some(Reset::Latest), false));

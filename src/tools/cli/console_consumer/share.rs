@@ -215,7 +215,8 @@ mod tests {
         assert!(says("--topic t").contains("bootstrap-server"));
         let both = "--bootstrap-server x --topic t --reject --release";
         assert_eq!(says(both), "At most one of --reject and --release may be specified.");
-        let groups = "--bootstrap-server x:1 --topic t --group a --command-property group.id=b";
+        let groups =
+            "--bootstrap-server 127.0.0.1:1 --topic t --group a --command-property group.id=b";
         assert!(says(groups).contains("via '--consumer-config') do not match"));
     }
 }

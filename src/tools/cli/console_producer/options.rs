@@ -99,7 +99,7 @@ mod tests {
     #[test]
     fn options_go_before_properties() {
         let options = parse(
-            "--bootstrap-server x:1 --topic t --request-required-acks 1 --command-property acks=0 \
+            "--bootstrap-server 127.0.0.1:1 --topic t --request-required-acks 1 --command-property acks=0 \
              --command-property linger.ms=5 --compression-codec --sync",
         );
         let Ok(options) = options else { panic!("it makes sense") };
@@ -118,7 +118,7 @@ mod tests {
         };
         assert_eq!(says("--bootstrap-server x"), "Missing required argument \"[topic]\"");
         assert_eq!(
-            says("--bootstrap-server x:1 --topic t --request-required-acks 5"),
+            says("--bootstrap-server 127.0.0.1:1 --topic t --request-required-acks 5"),
             "org.apache.kafka.common.config.ConfigException: Invalid value 5 for configuration acks: String must be one of: all, -1, 0, 1"
         );
     }

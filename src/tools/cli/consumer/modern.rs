@@ -279,7 +279,7 @@ mod tests {
 
     fn member() -> ModernMember {
         let properties = [
-            ("bootstrap.servers", "h:1"),
+            ("bootstrap.servers", "127.0.0.1:1"),
             ("group.remote.assignor", "range"),
             ("group.protocol", "consumer"),
         ];

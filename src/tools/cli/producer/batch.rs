@@ -321,7 +321,7 @@ mod tests {
     use super::*;
 
     fn settings() -> Settings {
-        let bootstrap = ("bootstrap.servers".to_owned(), "h:1".to_owned());
+        let bootstrap = ("bootstrap.servers".to_owned(), "127.0.0.1:1".to_owned());
         Settings::new(&vec![bootstrap]).expect("the defaults make sense")
     }
 

@@ -371,8 +371,9 @@ mod tests {
 
     #[test]
     fn before_anything_is_sent() {
-        let settings = Settings::new(&vec![("bootstrap.servers".to_owned(), "h:1".to_owned())])
-            .expect("the defaults make sense");
+        let settings =
+            Settings::new(&vec![("bootstrap.servers".to_owned(), "127.0.0.1:1".to_owned())])
+                .expect("the defaults make sense");
         let producer: Producer<()> = Producer::new(settings, "t");
         let metrics = producer.metrics();
         let of = |name: &str| match metrics.get(name) {

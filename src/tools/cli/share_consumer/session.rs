@@ -244,7 +244,7 @@ mod tests {
         session: &mut Session,
         partitions: &[PartitionId],
     ) -> (i32, Vec<(i32, usize)>, Vec<i32>) {
-        let pairs = [("bootstrap.servers", "h:1"), ("group.id", "g")];
+        let pairs = [("bootstrap.servers", "127.0.0.1:1"), ("group.id", "g")];
         let pairs = pairs.map(|(name, value)| (name.to_owned(), value.to_owned()));
         let settings = Settings::new("t", &pairs.to_vec()).expect("they make sense");
         let wanted = partitions.iter().map(|partition| place(*partition)).collect();
