@@ -29,6 +29,9 @@ TOPICS = 1000
 DRAWN_ANEW = (StaleElementReferenceException, ElementNotInteractableException)
 PAGES = ["", "topics", "groups", "brokers", "brokers/1", "brokers/1/loggers", "security", "transactions", "actors"]
 MARKUP = "<img src=x onerror=\"document.title='caught'\"><script>document.title='caught'</script>&amp;"
+# JSON that changes when it is parsed and printed, and a timestamp that a JavaScript number cannot hold.
+EXACT = r'{"id":9007199254740993,"price":1.10,"a":1,"a":[],"2":"\u00e9,  {"}'
+NANOSECONDS = 1_700_000_000_123_456_789
 
 
 class Element:
@@ -130,7 +133,8 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
     """A node with many topics, a group, and texts that look like markup."""
     node = Node(str(tmp_path_factory.mktemp("console") / "data")).start()
     admin = AdminClient({"bootstrap.servers": node.address})
-    topics = [NewTopic(f"orders-{number:04}", 1) for number in range(TOPICS)]
+    any_time = {"message.timestamp.after.max.ms": str(2**63 - 1)}
+    topics = [NewTopic(f"orders-{number:04}", 1, config=any_time) for number in range(TOPICS)]
     for future in admin.create_topics(topics, operation_timeout=120, request_timeout=120).values():
         future.result()
     producer = Producer({"bootstrap.servers": node.address})
@@ -138,6 +142,7 @@ def node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Node]:
         producer.produce("orders-0000", f'{{"number": {number}}}', key=f"key-{number}")
     producer.produce("orders-0001", MARKUP, key=MARKUP, headers={MARKUP: MARKUP.encode()})
     producer.produce("orders-0001", b"x" * 100_000, key=b"\x00\xff")
+    producer.produce("orders-0003", EXACT, key="123456  k", timestamp=NANOSECONDS)
     assert producer.flush(60) == 0
     consumer = Consumer({"bootstrap.servers": node.address, "group.id": MARKUP, "auto.offset.reset": "earliest"})
     consumer.subscribe(["orders-0000"])
@@ -219,6 +224,44 @@ def test_records_are_searched_and_read_on(page: Browser) -> None:
     until("all of it is there", lambda: "x" * 100_000 in page.text(".record:not([hidden])"))
 
 
+def test_records_are_shown_as_they_are(page: Browser) -> None:
+    page.open("topics/orders-0003")
+    for text in (EXACT, "123456  k", str(NANOSECONDS)):
+        page.shows(text)
+    page.find("tbody button").click()
+    lines = ['"id": 9007199254740993,', '"price": 1.10,', '"a": 1,', '"a": [],', r'"2": "\u00e9,  {"']
+    page.shows("{\n  " + "\n  ".join(lines) + "\n}", ".record")
+
+
+def test_a_value_that_the_list_cuts_is_saved_whole(page: Browser, tmp_path: Path) -> None:
+    page.driver.execute_cdp_cmd("Browser.setDownloadBehavior", {"behavior": "allow", "downloadPath": str(tmp_path)})
+    page.open("topics/orders-0001")
+    page.find("tbody button").click()
+    page.find("(//button[.='save'])[2]", By.XPATH).click()
+    # The browser adds an ending that suits the content.
+    saved = tmp_path / "orders-0001-0-1-value.txt"
+    until("it is saved", lambda: saved.exists() and saved.stat().st_size == 100_000)
+
+
+def test_a_search_is_kept_in_the_address(page: Browser) -> None:
+    page.open("topics/orders-0000")
+    page.find("[data-search]").send_keys("key-77", Keys.ENTER)
+    page.shows("1 record")
+    page.driver.refresh()
+    page.shows("1 record")
+    assert "key-77" in page.text()
+
+
+def test_a_dialog_ends_with_its_page(page: Browser) -> None:
+    page.open("topics/orders-0000")
+    page.button("Send a record").click()
+    page.fill(headers="no sign")
+    page.button("Send", "dialog").click()
+    page.shows('has no "="', "dialog")
+    page.driver.execute_script("location.hash = '#/groups'")
+    until("the dialog is closed", lambda: page.text("dialog") == "")
+
+
 def test_new_records_appear_by_themselves(page: Browser) -> None:
     page.open("topics/orders-0002")
     page.find("input[type=checkbox]").click()
@@ -254,7 +297,10 @@ def test_a_group_is_moved_after_a_look_at_the_new_offsets(page: Browser) -> None
     path = f"groups/{quote(MARKUP, safe='')}"
     page.open(path)
     page.button("Reset offsets").click()
-    page.fill(to="offset", at="17")
+    page.fill(to="offset")
+    page.button("Reset", "dialog").click()
+    page.shows("no whole number", "dialog")
+    page.fill(at="17")
     page.button("Reset", "dialog").click()
     page.shows("Press the button again", "dialog")
     page.button("Reset", "dialog").click()

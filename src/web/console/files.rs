@@ -34,6 +34,8 @@ static FILES: &[File] = files! {
     "/api.js", SCRIPT, "api.js";
     "/dom.js", SCRIPT, "dom.js";
     "/format.js", SCRIPT, "format.js";
+    "/json.js", SCRIPT, "json.js";
+    "/typed.js", SCRIPT, "typed.js";
     "/table.js", SCRIPT, "table.js";
     "/dialog.js", SCRIPT, "dialog.js";
     "/chart.js", SCRIPT, "chart.js";

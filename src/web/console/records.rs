@@ -76,18 +76,24 @@ pub(super) fn shown(
         })
     };
     let headers = record.headers.take(HEADERS_MAX);
-    let name = |key: &[u8]| {
-        String::from_utf8_lossy(&key[..key.len().min(HEADER_NAME_BYTES_MAX)]).into_owned()
-    };
     json!({
         "partition": partition,
         "offset": record.offset,
         "timestamp": record.timestamp,
         "key": piece(record.key),
         "value": piece(record.value),
-        "headers": headers.map(|one| json!([name(one.key), piece(one.value)])).collect::<Vec<_>>(),
+        "headers": headers.map(|one| json!([header_name(one.key), piece(one.value)])).collect::<Vec<_>>(),
+        "headerCount": record.headers.len(),
         "decoded": decoded(topic, record),
     })
+}
+
+/// The name of a header, with `\xNN` for each byte that is not UTF-8, and `…` where it is cut.
+fn header_name(bytes: &[u8]) -> String {
+    let (shown, rest) = bytes.split_at(bytes.len().min(HEADER_NAME_BYTES_MAX));
+    let parts =
+        shown.utf8_chunks().map(|it| format!("{}{}", it.valid(), it.invalid().escape_ascii()));
+    parts.collect::<String>() + if rest.is_empty() { "" } else { "…" }
 }
 
 /// The record of a coordinator as it was meant.
@@ -151,5 +157,11 @@ mod tests {
             assert_eq!(value["headers"], json!([["trace", {"size": 3, "data": "VC0x"}]]));
             assert_eq!((&value["partition"], &value["decoded"]), (&json!(3), &Value::Null));
         });
+    }
+
+    #[test]
+    fn names_of_headers_show_their_bytes_and_their_cut() {
+        assert_eq!(header_name(b"gr\xc3\xb6\xdfe"), "grö\\xdfe");
+        assert!(header_name(&[b'a'; HEADER_NAME_BYTES_MAX + 1]).ends_with("a…"));
     }
 }

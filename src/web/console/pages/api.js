@@ -1,5 +1,7 @@
 // Calls of the console. The table in src/console/mod.rs has their names and fields.
 
+import { parse, stringify } from "./json.js";
+
 const KEY = "vltava-token";
 
 /** Only this page has it. Servers at other ports of the host get the session's cookie as well. */
@@ -8,14 +10,14 @@ let token = sessionStorage.getItem(KEY) ?? "";
 /** Has the page show the login; set by main.js. */
 export const events = new EventTarget();
 
-/** Asks the console. Throws an error with the text for the reader, and the code. */
+/** Asks the console. Numbers beyond 2^53 are BigInts in both directions. Throws an error with the text for the reader, and the code. */
 export async function call(name, body = {}) {
   let response;
   try {
     response = await fetch(`/api/${name}`, {
       method: "POST",
       headers: { "Content-Type": "application/json", "X-Console-Token": token },
-      body: JSON.stringify(body),
+      body: stringify(body),
     });
   } catch {
     throw new Error("The node does not answer.");
@@ -23,7 +25,7 @@ export async function call(name, body = {}) {
   const text = await response.text();
   // A request that is refused before it reaches its call, such as a long one, is answered in plain text.
   const isJson = response.headers.get("Content-Type")?.startsWith("application/json");
-  const answer = isJson ? JSON.parse(text) : { message: text };
+  const answer = isJson ? parse(text) : { message: text };
   if (response.ok) return answer;
   if (answer.error === "LOGIN" && name !== "login") events.dispatchEvent(new Event("login"));
   const error = new Error(answer.message || answer.error);

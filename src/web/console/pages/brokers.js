@@ -7,6 +7,8 @@ import { settings } from "./settings.js";
 import { table } from "./table.js";
 
 const TABS = [["settings", "Settings"], ["loggers", "Log levels"]];
+/** The free shares of a disk below which it is shown in yellow, and in red. */
+const [FREE_WARN, FREE_BAD] = [0.2, 0.05];
 
 function quorum({ quorum }) {
   if (quorum.error) return h("p", { class: "faint" }, quorum.message);
@@ -26,12 +28,13 @@ function quorum({ quorum }) {
 }
 
 function disk(broker, dir) {
-  const used = dir.total > 0 ? (dir.total - dir.usable) / dir.total : null;
-  const meter = used !== null && h("meter", { min: 0, max: 1, high: 0.8, value: used, "aria-label": "Used" });
+  const free = dir.total > 0 ? Number(dir.usable) / Number(dir.total) : null;
+  const meter = free !== null && h("meter", { min: 0, max: 1, low: FREE_BAD, high: FREE_WARN, optimum: 1, value: free, "aria-label": "Free" });
+  const kind = free !== null && free < FREE_WARN && (free < FREE_BAD ? "bad" : "warn");
   return h("tr", {}, h("td", { class: "number" }, broker.id),
     h("td", { class: "text mono" }, dir.path, " ", dir.error && h("span", { class: "bad" }, dir.error), dir.cordoned && h("span", { class: "tag warn" }, "cordoned")),
     h("td", { class: "number" }, number(dir.partitions)), h("td", { class: "number" }, bytes(dir.bytes)),
-    h("td", { class: "number" }, `${bytes(dir.usable)} of ${bytes(dir.total)} `, meter));
+    h("td", { class: "number" }, h("span", { class: kind }, `${bytes(dir.usable)} of ${bytes(dir.total)} `), meter));
 }
 
 async function disks() {

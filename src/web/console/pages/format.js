@@ -1,9 +1,21 @@
 // Numbers, times and bytes for people.
 
+import { indent } from "./json.js";
+
 const grouped = new Intl.NumberFormat("en", { maximumFractionDigits: 1 });
 
 export function number(value) {
   return value === null || value === undefined ? "–" : grouped.format(value);
+}
+
+/** `a − b` of whole numbers of any size; null if one is missing. */
+export function difference(a, b) {
+  return (a ?? null) === null || (b ?? null) === null ? null : BigInt(a) - BigInt(b);
+}
+
+/** The order of two numbers, either of which may be a BigInt. */
+export function ascending(a, b) {
+  return (a > b) - (a < b);
 }
 
 /** `1 topic`, `2 topics`. */
@@ -18,12 +30,12 @@ export function short(value) {
 
 export function bytes(value) {
   if (value === null || value === undefined || value < 0) return "–";
-  let [size, unit] = [value, 0];
-  while (size >= 1024 && unit < 5) {
+  let [size, unit] = [Number(value), 0];
+  while (size >= 1024 && unit < 6) {
     size /= 1024;
     unit += 1;
   }
-  return `${grouped.format(size)} ${["B", "KiB", "MiB", "GiB", "TiB", "PiB"][unit]}`;
+  return `${grouped.format(size)} ${["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"][unit]}`;
 }
 
 export function duration(ms) {
@@ -35,9 +47,10 @@ export function duration(ms) {
   return `${Math.floor(hours / 24)} d ${hours % 24} h`;
 }
 
-/** A time in this browser's zone. */
+/** A time in this browser's zone. A timestamp that is no such time, such as one in nanoseconds, stays a number. */
 export function time(ms) {
-  if (ms === null || ms === undefined || ms < 0) return "–";
+  if (ms === null || ms === undefined || ms === -1) return "–";
+  if (ms < 0 || ms >= Date.UTC(10000, 0)) return String(ms);
   const two = (value, digits = 2) => String(value).padStart(digits, "0");
   const at = new Date(ms);
   const day = `${at.getFullYear()}-${two(at.getMonth() + 1)}-${two(at.getDate())}`;
@@ -49,21 +62,18 @@ export function decode(piece) {
   return Uint8Array.from(atob(piece.data), (letter) => letter.charCodeAt(0));
 }
 
-function strictText(data, isCut) {
+function strictText(data, isPart) {
   try {
     // The cut may have split a letter.
-    return new TextDecoder("utf-8", { fatal: true }).decode(data, { stream: isCut });
+    return new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(data, { stream: isPart });
   } catch {
     return null;
   }
 }
 
-function json(text) {
-  try {
-    return JSON.stringify(JSON.parse(text), null, 2);
-  } catch {
-    return null;
-  }
+/** Whether the console has sent only the beginning of the bytes. */
+export function isCut(piece) {
+  return Boolean(piece) && atob(piece.data).length < piece.size;
 }
 
 /** Sixteen bytes a line: their place, their numbers, and the letters among them. */
@@ -78,26 +88,29 @@ export function hex(data) {
   return lines.join("\n");
 }
 
+/** The text of the first bytes of `size`, or null where they are to be shown as numbers. */
+function textOf(data, size, as) {
+  if (as === "hex") return null;
+  const text = strictText(data, data.length < size);
+  if (as === "text") return text ?? new TextDecoder("utf-8", { ignoreBOM: true }).decode(data);
+  return as === "auto" && /[\u0000-\u0008\u000b\u000c\u000e-\u001f\u007f]/.test(text ?? "") ? null : text;
+}
+
 /**
  * Bytes as the reader wants them: `auto`, `text`, `json` or `hex`. With `auto`, JSON is laid out, and bytes that are no
  * text are shown as numbers.
  */
 export function read(piece, as = "auto") {
-  if (piece === null || piece === undefined) return "null";
   const data = decode(piece);
-  if (as === "hex") return hex(data);
-  const text = strictText(data, data.length < piece.size);
-  if (as === "text") return text ?? new TextDecoder().decode(data);
-  const control = /[\u0000-\u0008\u000e-\u001f]/;
-  if (text === null || (as === "auto" && control.test(text))) return hex(data);
-  return json(text) ?? text;
+  const text = textOf(data, piece.size, as);
+  if (text === null) return hex(data);
+  return as === "text" ? text : indent(text) ?? text;
 }
 
-/** The same on one line. */
+/** The beginning of the same, on one line. */
 export function preview(piece, as) {
-  if (piece === null || piece === undefined) return "null";
   const data = decode(piece).subarray(0, 300);
-  const cut = { size: piece.size, data: btoa(String.fromCharCode(...data)) };
-  const shown = read(cut, as === "json" ? "auto" : as);
-  return shown.replace(/^[0-9a-f]{6} {2}/gm, "").replace(/\s+/g, " ");
+  const text = textOf(data, piece.size, as === "json" ? "auto" : as);
+  const line = text?.replace(/[\r\n]\s*/g, " ") ?? [...data].map((byte) => byte.toString(16).padStart(2, "0")).join(" ");
+  return data.length < piece.size ? `${line}…` : line;
 }

@@ -5,13 +5,18 @@ import { chart } from "./chart.js";
 import { ask } from "./dialog.js";
 import { every, h, later, link, note, panel, to } from "./dom.js";
 import { number } from "./format.js";
+import { stringify } from "./json.js";
 import * as samples from "./samples.js";
 import { table } from "./table.js";
+import { integer, moment } from "./typed.js";
 
-const GOOD = ["stable", "empty"];
+/** No topic has a space in its name. */
+const ALL_TOPICS = "all topics";
 
-function state(text) {
-  return h("span", { class: GOOD.includes(text.toLowerCase()) ? "good" : "warn" }, text);
+/** A group without members is in order as long as no records wait for it. */
+function state(text, lag) {
+  const kind = { stable: "good", empty: lag > 0 ? "warn" : "faint" }[text.toLowerCase()];
+  return h("span", { class: kind ?? "warn" }, text);
 }
 
 async function list(signal) {
@@ -19,7 +24,7 @@ async function list(signal) {
   const lag = (group) => samples.latest(`lag:${group.group}`);
   const columns = [
     { title: "Group", value: (group) => group.group, show: (group) => link(group.group, "groups", group.group) },
-    { title: "State", value: (group) => group.state, show: (group) => state(group.state) },
+    { title: "State", value: (group) => group.state, show: (group) => state(group.state, lag(group)) },
     { title: "Protocol", value: (group) => group.type },
     { title: "Coordinator", value: (group) => group.coordinator, number: true },
     { title: "Lag", value: lag, show: (group) => number(lag(group)), number: true },
@@ -39,17 +44,18 @@ function plan({ offsets }) {
 /** Asks twice: the first answer shows the new offsets, the second commits them. */
 async function reset(group, topics) {
   const fields = [
-    { name: "topic", label: "Topic", options: ["all", ...topics] },
+    { name: "topic", label: "Topic", options: [ALL_TOPICS, ...topics] },
     { name: "partition", label: "Partition", type: "number", min: 0, placeholder: "all" },
     { name: "to", label: "To", options: ["earliest", "latest", "offset", "shift", "time"] },
-    { name: "at", label: "Offset, number of records, or time", placeholder: "42, −10 or 2026-01-31T12:00", hint: "For the last three" },
+    { name: "at", label: "Offset, number of records, or time", placeholder: "42, −10 or 2026-01-31T12:00",
+      hint: "Needed for offset, shift and time. A time is in this browser's zone" },
   ];
   let shown = "";
   const run = async ({ topic, partition, to, at }) => {
-    const value = to === "time" ? new Date(at).getTime() : Number(at.replace("−", "-"));
-    if (Number.isNaN(value)) throw new Error("This is no number and no time.");
-    const asked = { group, topic: topic === "all" ? null : topic, partition: partition === "" ? null : Number(partition), to, at: value };
-    const text = JSON.stringify(asked);
+    const value = { offset: integer, shift: integer, time: moment }[to]?.(at) ?? 0;
+    if (to === "offset" && value < 0) throw new Error("An offset is not negative. Choose shift to go back.");
+    const asked = { group, topic: topic === ALL_TOPICS ? null : topic, partition: partition === "" ? null : Number(partition), to, at: value };
+    const text = stringify(asked);
     const apply = text === shown;
     const answer = await call("group-reset", { ...asked, apply });
     shown = text;
@@ -68,7 +74,7 @@ async function remove(group) {
 
 async function describe(name) {
   const group = await call("group", { group: name });
-  const lag = group.offsets.reduce((sum, row) => sum + (row.lag ?? 0), 0);
+  const lag = group.offsets.reduce((sum, row) => sum + BigInt(row.lag ?? 0), 0n);
   const topics = [...new Set(group.offsets.map((row) => row.topic))];
   const clients = new Map(group.members.map((member) => [member.id, member.client]));
   const partitions = (member) => Object.entries(member.partitions).map(([topic, some]) => `${topic}: ${some.join(", ")}`).join("; ");
@@ -90,7 +96,7 @@ async function describe(name) {
   return [
     h("div", { class: "bar" }, h("button", { onclick: () => reset(name, topics) }, "Reset offsets"),
       h("button", { class: "danger", onclick: () => remove(name) }, "Delete")),
-    h("div", { class: "cards" }, card(state(group.state), "state"), card(number(lag), "lag"),
+    h("div", { class: "cards" }, card(state(group.state, lag), "state"), card(number(lag), "lag"),
       card(number(group.members.length), "members"), card(group.coordinator, "coordinator"), card(group.assignor || "–", "assignor")),
     panel("Offsets", table({ label: `offsets of ${name}`, columns: offsets, rows: group.offsets, empty: "The group has no offsets." })),
     panel("Members", table({ label: `members of ${name}`, columns: members, rows: group.members, empty: "The group has no members." })),
@@ -106,7 +112,7 @@ export async function show(main, [name], signal) {
   const [place, plot] = [later(() => describe(name)), h("div")];
   main.append(h("h1", {}, name), place, plot);
   samples.watch(signal, () => plot.replaceChildren(
-    chart({ title: "Lag", unit: " records", points: samples.levels(`lag:${name}`), second: true })));
+    chart({ title: "Lag", unit: " records", points: samples.levels(`lag:${name}`), second: true, room: plot.clientWidth })));
   every(10_000, signal, place.refresh);
   return place.ready;
 }

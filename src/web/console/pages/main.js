@@ -37,9 +37,15 @@ async function logOut() {
   askForLogin();
 }
 
+/** Ends the page that is shown, with its dialogs: they would act on something that is no longer in sight. */
+function leave() {
+  left.abort();
+  document.querySelectorAll("dialog[open]").forEach((dialog) => dialog.close());
+}
+
 function askForLogin() {
   known.token = null;
-  left.abort();
+  leave();
   samples.stop();
   document.getElementById("top").replaceChildren();
   showLogin(main, (session) => {
@@ -59,13 +65,13 @@ function decoded(part) {
 
 /** The page that the address names, and the rest of the address. */
 function place() {
-  const [first, ...path] = location.hash.replace(/^#\/?/, "").split("/").map(decoded);
+  const [first, ...path] = location.hash.replace(/^#\/?/, "").split("?")[0].split("/").map(decoded);
   return [Object.hasOwn(PAGES, first) ? first : "", path];
 }
 
 /** Shows that page. */
 async function open() {
-  left.abort();
+  leave();
   const leaving = (left = new AbortController());
   const [name, path] = place();
   const [title, file] = PAGES[name];

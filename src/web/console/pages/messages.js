@@ -3,8 +3,9 @@
 import { call } from "./api.js";
 import { ask } from "./dialog.js";
 import { every, fault, h, note } from "./dom.js";
-import { count } from "./format.js";
+import { ascending, count } from "./format.js";
 import { rows } from "./record.js";
+import { integer, moment, pairs } from "./typed.js";
 
 const FROM = [["newest", "Newest"], ["oldest", "Oldest"], ["offset", "Offset"], ["time", "Time"]];
 const WITHIN = [["any", "anywhere"], ["key", "in the key"], ["value", "in the value"], ["headers", "in headers"]];
@@ -17,6 +18,25 @@ function choice(label, options, onchange) {
   return h("select", { "aria-label": label, onchange }, options.map(option));
 }
 
+function byTime(a, b) {
+  return ascending(a.timestamp, b.timestamp) || a.partition - b.partition || ascending(a.offset, b.offset);
+}
+
+/** Sets controls from the address, and returns a function that writes them there: a search can be kept as a link. */
+function keptInAddress(controls, signal) {
+  const all = Object.entries(controls).map(([name, control]) => [name, control, control.value]);
+  const given = new URLSearchParams(location.hash.split("?")[1]);
+  for (const [name, control, usual] of all.filter(([name]) => given.has(name))) {
+    control.value = given.get(name);
+    if (control.selectedIndex === -1) control.value = usual;
+  }
+  return () => {
+    const changed = all.filter(([, control, usual]) => control.value !== usual);
+    const query = String(new URLSearchParams(changed.map(([name, control]) => [name, control.value])));
+    if (!signal.aborted) history.replaceState(null, "", location.hash.split("?")[0] + (query && `?${query}`));
+  };
+}
+
 async function send(topic, partitions) {
   const fields = [
     { name: "partition", label: "Partition", options: ["by the key", ...partitions.map(String)] },
@@ -25,10 +45,8 @@ async function send(topic, partitions) {
     { name: "headers", label: "Headers", type: "long", rows: 2, hint: "One a line, such as trace=42" },
   ];
   const run = async ({ partition, key, value, headers }) => {
-    const lines = headers.split("\n").filter((line) => line.trim());
-    const pairs = lines.map((line) => [line.split("=")[0].trim(), line.slice(line.indexOf("=") + 1).trim()]);
     const chosen = partition === "by the key" ? null : Number(partition);
-    const sent = await call("message-send", { topic, partition: chosen, key: key || null, value, headers: pairs });
+    const sent = await call("message-send", { topic, partition: chosen, key: key || null, value, headers: pairs(headers) });
     note(`The record has offset ${sent.offset} in partition ${sent.partition}.`);
   };
   return ask({ title: "Send a record", fields, submit: "Send", run });
@@ -39,7 +57,7 @@ export async function messages(topic, signal) {
   const numbers = partitions.map((one) => one.partition);
   const partition = choice("Partition", [["", "All partitions"], ...numbers.map((one) => [one, `Partition ${one}`])], begin);
   const from = choice("Begin at", FROM, chooseStart);
-  const offset = h("input", { type: "number", min: 0, value: 0, "aria-label": "Offset", hidden: true, onchange: begin });
+  const offset = h("input", { inputmode: "numeric", value: 0, "aria-label": "Offset", hidden: true, onchange: begin });
   const time = h("input", { type: "datetime-local", step: 1, "aria-label": "Time", hidden: true, onchange: begin });
   const find = h("input", { type: "search", placeholder: "Text", "aria-label": "Text to find", "data-search": true });
   const within = choice("Where to look", WITHIN);
@@ -49,18 +67,23 @@ export async function messages(topic, signal) {
   const state = h("span", { class: "faint", role: "status" });
   const older = h("button", { onclick: () => read("before") }, "Older");
   const newer = h("button", { onclick: () => read("after") }, "Newer");
-  let [records, edges, isBusy] = [[], {}, false];
+  const keep = keptInAddress({ partition, from, offset, time, find, within }, signal);
+  let [records, edges, isBusy, isOutdated] = [[], {}, false, false];
 
-  function chooseStart() {
+  function showStart() {
     offset.hidden = from.value !== "offset";
     time.hidden = from.value !== "time";
+  }
+
+  function chooseStart() {
+    showStart();
     if (from.value !== "time" || time.value) begin();
   }
 
   /** Newest first, except where the reader has chosen a beginning. */
   function show(found) {
     const sign = from.value === "newest" ? -1 : 1;
-    records = found.sort((a, b) => sign * (a.timestamp - b.timestamp || a.partition - b.partition || a.offset - b.offset));
+    records = found.sort((a, b) => sign * byTime(a, b));
     body.replaceChildren(...records.flatMap((record) => rows(topic, record, as.value)));
     if (records.length === 0) body.append(h("tr", {}, h("td", { colspan: 5, class: "faint" }, "No records here.")));
   }
@@ -70,12 +93,12 @@ export async function messages(topic, signal) {
     isBusy = true;
     if (!isLive) state.textContent = "Reading …";
     try {
-      const at = start === "time" ? new Date(time.value).getTime() || 0 : Number(offset.value);
+      const at = start === "time" ? moment(time.value) : start === "offset" ? integer(offset.value) : 0;
       const only = partition.value === "" ? null : Number(partition.value);
       const known = start === "before" ? edges.before : edges.after;
       const answer = await call("messages", { topic, partition: only, from: start, at, edges: known ?? {}, find: find.value, within: within.value });
       edges = answer;
-      if (isLive && answer.records.length > 0) show([...records, ...answer.records].slice(-LIVE_MAX));
+      if (isLive && answer.records.length > 0) show([...records, ...answer.records].sort(byTime).slice(-LIVE_MAX));
       if (!isLive) show(answer.records);
       const rest = answer.over ? "" : find.value ? ", and more to search" : ", and more";
       state.textContent = isLive ? "Shows new records as they come." : count(records.length, "record") + rest;
@@ -84,10 +107,14 @@ export async function messages(topic, signal) {
       state.replaceChildren(fault(error));
     }
     isBusy = false;
+    // The reader has changed the search meanwhile.
+    if (isOutdated) await begin();
   }
 
   function begin(event) {
     event?.preventDefault?.();
+    keep();
+    isOutdated = isBusy;
     return read(from.value);
   }
 
@@ -95,10 +122,11 @@ export async function messages(topic, signal) {
     h("button", { class: "main" }, "Search"), h("label", {}, live, "Live"), h("label", {}, "Show as", as),
     h("button", { type: "button", class: "right", onclick: async () => await send(topic, numbers) && !live.checked && begin() }, "Send a record"));
   every(1000, signal, () => live.checked && read("after", true));
+  showStart();
   await begin();
   const titles = [["Partition", true], ["Offset", true], ["Time", true], ["Key"], ["Value"]];
   const head = titles.map(([title, isNumber]) => h("th", { scope: "col", class: isNumber && "number" }, title));
   return [form,
-    h("div", { class: "scroll" }, h("table", { "aria-label": "records" }, h("thead", {}, h("tr", {}, head)), body)),
+    h("div", { class: "scroll" }, h("table", { class: "records", "aria-label": "records" }, h("thead", {}, h("tr", {}, head)), body)),
     h("div", { class: "bar" }, older, newer, state)];
 }

@@ -37,11 +37,12 @@ async function summary() {
     call("cluster"), call("topics"), call("groups").catch(() => null)]);
   const visible = topics.filter((topic) => !topic.internal);
   const partitions = topics.reduce((sum, topic) => sum + topic.partitions, 0);
-  const card = (value, title) => h("div", { class: "card" }, h("strong", {}, number(value)), h("span", {}, title));
+  const card = (value, title) => h("div", { class: "card" }, h("strong", {}, typeof value === "string" ? value : number(value)), h("span", {}, title));
+  const [serving, all] = [cluster.brokers.filter((broker) => !broker.fenced).length, cluster.brokers.length];
   return [
     panel("Health", health(problems(cluster, topics))),
     h("div", { class: "cards" },
-      card(cluster.brokers.filter((broker) => !broker.fenced).length, "brokers"), card(visible.length, "topics"),
+      card(serving < all ? `${serving} of ${all}` : all, "brokers"), card(visible.length, "topics"),
       card(partitions, "partitions"), card(groups?.groups.length, "groups")),
     h("p", { class: "faint" }, "Cluster ", h("code", {}, cluster.id), `, seen from node ${cluster.node}`),
   ];

@@ -1,54 +1,62 @@
 // One record: a row in a list, and all of it below.
 
 import { call } from "./api.js";
-import { fault, h } from "./dom.js";
-import { bytes, preview, read, time } from "./format.js";
+import { fault, h, note } from "./dom.js";
+import { bytes, count, decode, isCut, preview, read, time } from "./format.js";
+import { stringify } from "./json.js";
 
-function download(piece, name) {
-  const data = Uint8Array.from(atob(piece.data), (letter) => letter.charCodeAt(0));
-  const address = URL.createObjectURL(new Blob([data]));
-  h("a", { href: address, download: name }).click();
-  URL.revokeObjectURL(address);
+/** A piece as `show` has it. A missing one looks other than the text "null". */
+function orNull(piece, show) {
+  return piece ? show(piece) : h("i", { class: "faint" }, "null");
 }
 
-function part(title, piece, as, name) {
-  const size = piece ? bytes(piece.size) : "";
-  const save = piece && h("button", { class: "link", onclick: () => download(piece, name) }, "save");
-  return [h("h3", {}, title, " ", h("span", { class: "faint" }, size, " ", save)), h("pre", {}, read(piece, as))];
+function whole(topic, { partition, offset }) {
+  return call("message", { topic, partition, offset });
+}
+
+/** Saves the `key` or the `value`, of which a list may have only the beginning. */
+async function download(topic, record, name) {
+  const piece = isCut(record[name]) ? (await whole(topic, record))[name] : record[name];
+  if (isCut(piece)) throw new Error(`The ${name} is too large for the console. The console consumer can read it.`);
+  const address = URL.createObjectURL(new Blob([decode(piece)]));
+  h("a", { href: address, download: `${topic}-${record.partition}-${record.offset}-${name}` }).click();
+  URL.revokeObjectURL(address);
 }
 
 /** Everything of a record, as the console gives it for a list or alone. */
 function details(topic, record, as) {
   const place = h("div");
   const pieces = [record.key, record.value, ...record.headers.map(([, value]) => value)];
-  const isCut = pieces.some((piece) => piece && atob(piece.data).length < piece.size);
-  const name = `${topic}-${record.partition}-${record.offset}`;
-  const whole = async () => {
+  const showAll = async () => {
     try {
-      const { partition, offset } = record;
-      place.replaceWith(details(topic, await call("message", { topic, partition, offset }), as));
+      place.replaceWith(details(topic, await whole(topic, record), as));
     } catch (error) {
       place.append(fault(error));
     }
   };
+  const content = (piece) => h("pre", {}, orNull(piece, () => read(piece, as)), isCut(piece) && "…");
+  const part = (title, name) => {
+    const onclick = () => download(topic, record, name).catch((error) => note(error.message));
+    const about = record[name] && [bytes(record[name].size), " ", h("button", { class: "link", onclick }, "save")];
+    return [h("h3", {}, title, " ", h("span", { class: "faint" }, about)), content(record[name])];
+  };
+  const hidden = record.headerCount - record.headers.length;
   place.append(...[
-    isCut && h("p", {}, "Long values are cut. ", h("button", { onclick: whole }, "Show all")),
-    record.decoded && [h("h3", {}, "Record of the coordinator"), h("pre", {}, JSON.stringify(record.decoded, null, 2))],
-    part("Key", record.key, as, `${name}-key`),
-    part("Value", record.value, as, `${name}-value`),
+    pieces.some(isCut) && h("p", {}, "Long values are cut. ", h("button", { onclick: showAll }, "Show all")),
+    record.decoded && [h("h3", {}, "Record of the coordinator"), h("pre", {}, stringify(record.decoded, 2))],
+    part("Key", "key"),
+    part("Value", "value"),
     record.headers.length > 0 && [h("h3", {}, "Headers"),
       h("table", {}, h("tbody", {}, record.headers.map(([name, value]) =>
-        h("tr", {}, h("th", { scope: "row" }, name), h("td", {}, h("pre", {}, read(value, as)))))))],
+        h("tr", {}, h("th", { scope: "row" }, name), h("td", {}, content(value))))))],
+    hidden > 0 && h("p", { class: "faint" }, `Not shown: ${count(hidden, "more header")}.`),
   ].flat(Infinity).filter(Boolean));
   return place;
 }
 
 function summary(record, as) {
-  if (record.decoded) {
-    const { key, value } = record.decoded;
-    return [JSON.stringify(key.data), value === null ? "null" : JSON.stringify(value.data)];
-  }
-  return [preview(record.key, as), preview(record.value, as)];
+  if (record.decoded) return [record.decoded.key, record.decoded.value].map((part) => orNull(part, () => stringify(part.data)));
+  return [record.key, record.value].map((piece) => orNull(piece, () => preview(piece, as)));
 }
 
 /** The rows of a record: one that is always there, and one that opens. */

@@ -18,7 +18,7 @@ const watchers = new Set();
 let current = null;
 
 function sum(values) {
-  return Object.values(values).reduce((total, value) => total + value, 0);
+  return Object.values(values).reduce((total, value) => total + Number(value), 0);
 }
 
 function add(at, { topics, groups }) {
@@ -26,7 +26,7 @@ function add(at, { topics, groups }) {
   const now = new Map([
     ["records", sum(topics)],
     ["lag", lags.reduce((total, [, lag]) => total + lag, 0)],
-    ...[...lags, ...Object.entries(topics).map(([topic, records]) => [`topic:${topic}`, records])].slice(0, SERIES_MAX),
+    ...[...lags, ...Object.entries(topics).map(([topic, records]) => [`topic:${topic}`, Number(records)])].slice(0, SERIES_MAX),
   ]);
   for (const [name, value] of now) {
     const values = series.get(name) ?? new Array(times.length).fill(null);

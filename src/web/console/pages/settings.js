@@ -23,7 +23,7 @@ export async function settings(type, name) {
 
   async function edit(config) {
     const options = type === "loggers" ? LEVELS : config.configType === 1 ? ["true", "false"] : null;
-    const kind = config.isSensitive ? "password" : "text";
+    const kind = config.isSensitive ? "password" : config.value?.includes("\n") ? "long" : "text";
     const fields = [{ name: "value", label: config.name, value: config.value ?? "", type: kind, options, hint: config.documentation }];
     const run = ({ value }) => change(config, value);
     if (await ask({ title: "Change a setting", fields, submit: "Save", run })) note(`${config.name} is changed.`);

@@ -1,17 +1,21 @@
 // Tables that can be searched, sorted and paged.
 
 import { h, redraw } from "./dom.js";
-import { number } from "./format.js";
+import { ascending, number } from "./format.js";
 
 const order = new Intl.Collator(undefined, { numeric: true });
 const FEW = 10;
 /** The search, the order and the page of each table, for when the reader comes back. */
 const remembered = new Map();
 
+function isNumber(value) {
+  return typeof value === "number" || typeof value === "bigint";
+}
+
 function compare(a, b) {
   const isMissing = (value) => value === null || value === undefined;
   if (isMissing(a) || isMissing(b)) return isMissing(a) - isMissing(b);
-  return typeof a === "number" && typeof b === "number" ? a - b : order.compare(a, b);
+  return isNumber(a) && isNumber(b) ? ascending(a, b) : order.compare(a, b);
 }
 
 /**
@@ -46,7 +50,7 @@ export function table({ label, columns, rows, sort = 0, down = false, tools = []
 
   function cell(row, column, at) {
     const shown = column.show ? column.show(row) : column.value(row);
-    const content = column.number && typeof shown === "number" ? number(shown) : shown;
+    const content = column.number && isNumber(shown) ? number(shown) : shown;
     return at === 0 ? h("th", { scope: "row" }, content) : h("td", { class: column.number ? "number" : "text" }, content);
   }
 

@@ -4,7 +4,7 @@ import { call } from "./api.js";
 import { chart } from "./chart.js";
 import { ask } from "./dialog.js";
 import { every, h, later, link, note, panel, tabs, to } from "./dom.js";
-import { number } from "./format.js";
+import { difference, number } from "./format.js";
 import { messages } from "./messages.js";
 import * as samples from "./samples.js";
 import { settings } from "./settings.js";
@@ -23,7 +23,7 @@ async function partitions(name) {
     { title: "In sync", value: (one) => one.inSync.length, show: (one) => one.inSync.join(", ") },
     { title: "First offset", value: (one) => one.begin, number: true },
     { title: "Next offset", value: (one) => one.end, number: true },
-    { title: "Offsets", value: (one) => one.end - one.begin, number: true },
+    { title: "Offsets", value: (one) => difference(one.end, one.begin), number: true },
   ];
   return [table({ label: `partitions of ${name}`, columns, rows: topic.partitions }), h("p", { class: "faint" }, "Topic id ", h("code", {}, topic.id))];
 }
@@ -68,7 +68,7 @@ export async function show(main, [name, tab = "messages"], signal) {
   const plot = h("div");
   main.append(panel("", place), plot);
   samples.watch(signal, () => plot.replaceChildren(
-    chart({ title: "Records written", unit: " a second", points: samples.rates(`topic:${name}`) })));
+    chart({ title: "Records written", unit: " a second", points: samples.rates(`topic:${name}`), room: plot.clientWidth })));
   every(10_000, signal, place.refresh);
   return place.ready;
 }

@@ -6,6 +6,7 @@ import { h, later, link, note, to } from "./dom.js";
 import { bytes, number } from "./format.js";
 import * as samples from "./samples.js";
 import { table } from "./table.js";
+import { pairs } from "./typed.js";
 
 const HIDE = "vltava-hide-internal";
 
@@ -18,11 +19,10 @@ async function create() {
     { name: "configs", label: "Settings", type: "long", rows: 3, hint: "One a line, such as retention.ms=86400000" },
   ];
   const run = ({ topic, partitions, replicas, configs }) => {
-    const lines = configs.split("\n").map((line) => line.trim()).filter(Boolean);
-    const pairs = lines.map((line) => [line.split("=")[0].trim(), line.slice(line.indexOf("=") + 1).trim()]);
+    const settings = pairs(configs).map(([key, value]) => [key, value.trim()]);
     const size = (text) => (text === "" ? -1 : Number(text));
     name = topic;
-    return call("topic-create", { topic, partitions: size(partitions), replicas: size(replicas), configs: Object.fromEntries(pairs) });
+    return call("topic-create", { topic, partitions: size(partitions), replicas: size(replicas), configs: Object.fromEntries(settings) });
   };
   if (!await ask({ title: "Create a topic", fields, submit: "Create", run })) return;
   note("The topic is created.");

@@ -3,7 +3,7 @@
 import { call } from "./api.js";
 import { ask } from "./dialog.js";
 import { h, later, link, note, panel } from "./dom.js";
-import { duration } from "./format.js";
+import { duration, time } from "./format.js";
 import { table } from "./table.js";
 
 async function abort(one, again) {
@@ -17,7 +17,7 @@ async function abort(one, again) {
 
 async function list(again) {
   const { open } = await call("transactions");
-  const age = (one) => Date.now() - one.lastTimestamp;
+  const age = (one) => Date.now() - Number(one.lastTimestamp);
   const stop = (one) => one.hangs && h("button", { onclick: () => abort(one, again), "aria-label": `Abort in ${one.topic}` }, "Abort");
   const columns = [
     { title: "Topic", value: (one) => one.topic, show: (one) => link(one.topic, "topics", one.topic) },
@@ -26,7 +26,7 @@ async function list(again) {
     { title: "Transactional id", value: (one) => one.transactionalId ?? "unknown" },
     { title: "Producer", value: (one) => one.producerId, number: true },
     { title: "Since offset", value: (one) => one.startOffset, number: true },
-    { title: "Last record", value: age, show: (one) => `${duration(age(one))} ago`, number: true },
+    { title: "Last record", value: age, show: (one) => (age(one) < 0 ? time(one.lastTimestamp) : `${duration(age(one))} ago`), number: true },
     { title: "", show: (one) => stop(one) || "" },
   ];
   return table({ label: "transactions", columns, rows: open, sort: 2, empty: "No transaction is open." });

@@ -1,0 +1,27 @@
+// Numbers, times and pairs as people type them. Each throws an error for the reader instead of guessing.
+
+/** A whole number of any size. */
+export function integer(text) {
+  const digits = text.trim().replace("−", "-");
+  // The pages show numbers with commas, and people copy them.
+  if (!/^[+-]?(\d+|\d{1,3}(,\d{3})+)$/.test(digits)) throw new Error(`"${text}" is no whole number.`);
+  return BigInt(digits.replaceAll(",", ""));
+}
+
+/** A time in ms since 1970. Without a zone it is this browser's, for a day alone too. */
+export function moment(text) {
+  const [, day, clock = "00:00"] = text.trim().match(/^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d.*))?$/) ?? [];
+  const ms = new Date(`${day}T${clock}`).getTime();
+  // Browsers take 30 February for a day in March.
+  if (!(ms >= 0) || !new Date(day).toISOString().startsWith(day)) throw new Error(`"${text}" is no time such as 2026-01-31T12:00.`);
+  return ms;
+}
+
+/** The names and values of lines such as `name=value`. */
+export function pairs(text) {
+  return text.split("\n").filter((line) => line.trim()).map((line) => {
+    const at = line.indexOf("=");
+    if (at < 0) throw new Error(`The line "${line}" has no "=".`);
+    return [line.slice(0, at).trim(), line.slice(at + 1)];
+  });
+}
