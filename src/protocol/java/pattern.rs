@@ -11,6 +11,8 @@
 //! | `\012`, `\cA` | the character |
 //! | `[:`, `~` in a class | characters |
 
+use std::ops::Range;
+
 use fancy_regex::{Regex, RegexBuilder};
 
 /// How many steps back the matching of one text may take: some milliseconds. Java has no such limit.
@@ -65,6 +67,11 @@ impl Pattern {
     /// Whether the whole text matches; none where that takes too long to tell.
     pub fn matches(&self, text: &str) -> Option<bool> {
         self.whole.is_match(text).ok()
+    }
+
+    /// The places of all matches within a text; none where that takes too long to tell.
+    pub fn find_all(&self, text: &str) -> Option<Vec<Range<usize>>> {
+        self.part.find_iter(text).map(|found| found.ok().map(|found| found.range())).collect()
     }
 }
 

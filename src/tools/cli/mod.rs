@@ -43,6 +43,7 @@ mod rebalance;
 pub mod releases;
 mod replica_verification;
 mod roll;
+mod separator;
 mod settings;
 mod share_consumer;
 mod share_consumer_perf_test;

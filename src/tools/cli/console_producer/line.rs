@@ -1,6 +1,7 @@
 //! A line of input as a record: headers, key and value, told apart by separators (`LineMessageReader`).
 
 use crate::cli::options::Exception;
+use crate::cli::separator::Separator;
 use crate::cli::tool::{Properties, property};
 
 /// One record in the making: parts of a line.
@@ -21,7 +22,7 @@ pub(super) struct LineReader {
     ignore_error: bool,
     key_separator: Vec<u8>,
     headers_delimiter: Vec<u8>,
-    headers_separator: Vec<u8>,
+    headers_separator: Separator,
     headers_key_separator: Vec<u8>,
     null_marker: Option<Vec<u8>>,
 }
@@ -34,23 +35,27 @@ impl LineReader {
         };
         let text =
             |name, default: &str| property(properties, name).unwrap_or(default).as_bytes().to_vec();
+        let headers_separator = property(properties, "headers.separator").unwrap_or(",");
         let reader = Self {
             parse_key: flag("parse.key"),
             parse_headers: flag("parse.headers"),
             ignore_error: flag("ignore.error"),
             key_separator: text("key.separator", "\t"),
             headers_delimiter: text("headers.delimiter", "\t"),
-            headers_separator: text("headers.separator", ","),
+            headers_separator: Separator::new(headers_separator),
             headers_key_separator: text("headers.key.separator", ":"),
             null_marker: property(properties, "null.marker").map(|text| text.as_bytes().to_vec()),
         };
         if reader.parse_headers {
             let same =
                 |one: &str, other: &str| Err(wrong(format!("{one} and {other} may not be equal")));
-            if reader.headers_delimiter == reader.headers_separator {
+            if reader.headers_delimiter == headers_separator.as_bytes() {
                 return same("headers.delimiter", "headers.separator");
             }
-            if reader.headers_separator == reader.headers_key_separator {
+            if reader.headers_delimiter == reader.headers_key_separator {
+                return same("headers.delimiter", "headers.key.separator");
+            }
+            if reader.headers_key_separator == headers_separator.as_bytes() {
                 return same("headers.separator", "headers.key.separator");
             }
         }
@@ -110,17 +115,9 @@ impl LineReader {
     fn headers<'a>(&self, text: &'a [u8], number: usize) -> Result<Vec<Header<'a>>, Exception> {
         let mut headers = Vec::new();
         // As in Java, empty pairs at the end do not count.
-        let mut pairs = text;
-        while let Some(shorter) = pairs.strip_suffix(self.headers_separator.as_slice())
-            && shorter.len() < pairs.len()
-        {
-            pairs = shorter;
-        }
-        let mut rest = (!pairs.is_empty() || text.is_empty()).then_some(pairs);
-        while let Some(text) = rest {
-            let end = find(text, &self.headers_separator);
-            let pair = text.get(..end.unwrap_or(text.len())).unwrap_or_default();
-            rest = end.and_then(|end| text.get(end + self.headers_separator.len()..));
+        let mut pairs = self.headers_separator.split(text)?;
+        while !text.is_empty() && pairs.pop_if(|last| last.is_empty()).is_some() {}
+        for pair in pairs {
             let Some(at) = find(pair, &self.headers_key_separator) else {
                 if self.ignore_error {
                     headers.push((pair, None));
@@ -197,5 +194,12 @@ mod tests {
     fn errors_can_be_ignored() {
         let reader = reader(&[("parse.key", "true"), ("ignore.error", "true")]);
         assert_eq!(reader.parse(b"v", 1), Ok(Line { value: bytes("v"), ..Line::default() }));
+    }
+
+    #[test]
+    fn the_separator_of_headers_is_an_expression() {
+        let reader = reader(&[("parse.headers", "true"), ("headers.separator", r"\|\s*")]);
+        let line = reader.parse(b"a:1| b:2\tv", 1).expect("a line");
+        assert_eq!(line.headers, [(&b"a"[..], bytes("1")), (&b"b"[..], bytes("2"))]);
     }
 }

@@ -1,20 +1,21 @@
 //! `kafka-console-producer`: the lines of standard input as records of a topic, with Kafka's options and words.
 
+mod input;
 mod line;
 mod options;
 
-use std::io::{IsTerminal, Read};
+use std::io::IsTerminal;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use super::complain;
 use super::options::{Exception, Usage};
 use super::producer::transactions::ILLEGAL_STATE;
 use super::producer::{Producer, Record};
 use super::tool;
-use super::{complain, say};
 use crate::clock::Clock;
 use line::LineReader;
 use options::Options;
@@ -23,8 +24,6 @@ const USAGE: Usage = Usage::new(include_str!("../usage/console-producer.txt"));
 const CALLBACK: &str = "org.apache.kafka.clients.producer.internals.ErrorLoggingCallback";
 /// The number of blocks that are read ahead.
 const BLOCKS_AHEAD: usize = 8;
-/// The size of a block, in bytes. A longer line makes a longer block.
-const BLOCK_BYTES: usize = 256 << 10;
 /// The longest wait for input between two looks for responses.
 const IDLE: Duration = Duration::from_secs(1);
 
@@ -56,7 +55,11 @@ fn failed(thrown: &Exception) -> i32 {
 async fn produce(options: Options) -> Result<i32, Exception> {
     let reader = LineReader::new(&options.reader)?;
     let (blocks, read) = mpsc::channel(BLOCKS_AHEAD);
-    std::thread::spawn(move || read_blocks(&blocks));
+    std::thread::spawn(move || {
+        let stdin = std::io::stdin();
+        let prompt = stdin.is_terminal();
+        input::read_blocks(stdin.lock(), prompt, |block| blocks.blocking_send(block).is_ok());
+    });
     let mut sending = Sending {
         reader,
         producer: Producer::new(options.producer, &options.topic),
@@ -107,9 +110,7 @@ impl Sending {
 
     /// Sends the lines of a block. An error ends the tool; the block's rest is not sent.
     async fn send(&mut self, block: &[u8]) -> Result<(), Exception> {
-        for text in block.split_inclusive(|byte| *byte == b'\n') {
-            let text = text.strip_suffix(b"\n").unwrap_or(text);
-            let text = text.strip_suffix(b"\r").unwrap_or(text);
+        for text in input::lines(block) {
             self.number += 1;
             let line = self.reader.parse(text, self.number)?;
             let lengths = (line.key.map(<[u8]>::len), line.value.map(<[u8]>::len));
@@ -159,35 +160,5 @@ impl Sending {
             CALLBACK,
         );
         complain(&thrown.trace());
-    }
-}
-
-/// Reads blocks of whole lines, until the input ends or the receiver is dropped.
-fn read_blocks(blocks: &mpsc::Sender<Bytes>) {
-    let input = std::io::stdin();
-    let prompt = input.is_terminal();
-    let mut input = input.lock();
-    let mut buffer = BytesMut::new();
-    loop {
-        if prompt {
-            say(">");
-        }
-        let start = buffer.len();
-        buffer.resize(start + BLOCK_BYTES, 0);
-        let count = input.read(&mut buffer[start..]).unwrap_or(0);
-        buffer.truncate(start + count);
-        if count == 0 {
-            if !buffer.is_empty() {
-                let _ = blocks.blocking_send(buffer.freeze());
-            }
-            return;
-        }
-        let fresh = buffer.get(start..).unwrap_or_default();
-        if let Some(end) = fresh.iter().rposition(|byte| *byte == b'\n') {
-            let lines = buffer.split_to(start + end + 1);
-            if blocks.blocking_send(lines.freeze()).is_err() {
-                return;
-            }
-        }
     }
 }

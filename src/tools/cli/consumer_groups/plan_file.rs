@@ -1,6 +1,7 @@
 //! Offsets of groups as CSV: what `--export` prints and `--from-file` reads, quoted as Kafka's tool quotes it.
 //!
-//! A line is `topic,partition,offset`, or has the name of a group before these. The caller checks the offsets.
+//! A line is `topic,partition,offset`, or has the name of a group before these. The caller checks that the offsets
+//! are within their partitions.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +23,10 @@ pub(in crate::cli) fn read(
 }
 
 fn parse(text: &str, groups: &[String]) -> Result<BTreeMap<String, Offsets>, Exception> {
-    let lines: Vec<&str> = text.lines().filter(|line| !line.trim().is_empty()).collect();
+    // Spreadsheets write an empty row as its separators.
+    let has_values =
+        |line: &&str| line.chars().any(|letter| letter != ',' && !letter.is_whitespace());
+    let lines: Vec<&str> = text.split(['\n', '\r']).filter(has_values).collect();
     let misfit = lines.first().and_then(|first| record(first, false).err());
     if let Some(thrown) = &misfit {
         // Kafka tries, prints why it cannot be, and tries again, for every group.
@@ -32,6 +36,13 @@ fn parse(text: &str, groups: &[String]) -> Result<BTreeMap<String, Offsets>, Exc
     let mut planned: BTreeMap<String, Offsets> = BTreeMap::new();
     for line in lines {
         let (group, partition, offset) = record(line, has_group).map_err(Exception::in_runtime)?;
+        if offset < 0 {
+            // Other tools write −1 for "none". Moved into the range, it would have the group read everything again.
+            return Err(Exception::illegal_argument("Invalid negative offset"));
+        }
+        if cells(line)?.len() < 3 + usize::from(has_group) {
+            complain(&format!("Warning: 0 is taken for the missing numbers in line '{line}'\n"));
+        }
         let group = group.or_else(|| groups.first().cloned()).unwrap_or_default();
         planned.entry(group).or_default().insert(partition, offset);
     }
@@ -163,6 +174,8 @@ mod tests {
         for text in ["t,0,3", "\"t\",\"0\",\"3\"\r\n", " t , 0 , 3 ,\n\n", "\"t\" ,0,3, "] {
             assert_eq!(planned(text, &["g"]), Ok(vec![entry("g", "t-0", 3)]), "{text}");
         }
+        let expected = vec![entry("g", "t-0", 3), entry("g", "t-1", 4)];
+        assert_eq!(planned("t,0,3\r,,\rt,1,4\r", &["g"]), Ok(expected));
         assert_eq!(planned("t", &["g"]), Ok(vec![entry("g", "t-0", 0)]));
         let text = "\"my group\",t,0,4\n\"a,\"\"b\"\"\",t,1,5,\n";
         let expected = vec![entry("a,\"b\"", "t-1", 5), entry("my group", "t-0", 4)];
@@ -182,6 +195,7 @@ mod tests {
         for (text, says) in [
             ("g,t,0,5,6", "expected at most 4 (value #4 (1 chars) \"6\")"),
             ("g,t,0,5,,", "expected at most 4 (value #4 (0 chars) \"\")"),
+            ("g,t,0,-1", "Invalid negative offset"),
             ("g,t,0,x", "from String \"x\": not a valid `long` value"),
             ("g,t,3000000000,5", "from String \"3000000000\": not a valid `int` value"),
             ("\"g,t,0,5", "Missing closing quote"),

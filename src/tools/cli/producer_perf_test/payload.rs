@@ -1,8 +1,12 @@
 //! The values of the records: random letters, lines of a file, or growing numbers.
 
+use std::io::ErrorKind;
+
 use crate::cli::argparse::Parsed;
 use crate::cli::options::Exception;
-use crate::cli::say;
+use crate::cli::separator::Separator;
+use crate::cli::{say, user_file};
+use crate::encoding;
 
 /// How many random letters there are beyond one record; records begin anywhere among them.
 const POOL_BYTES: usize = 1 << 16;
@@ -60,21 +64,29 @@ pub(super) fn random(state: &mut u64) -> u32 {
 fn lines(parsed: &Parsed, path: &str) -> Result<Vec<Vec<u8>>, Exception> {
     let absolute = std::path::absolute(path).unwrap_or_else(|_| path.into());
     say(&format!("Reading payloads from: {}\n", absolute.display()));
-    let text = std::fs::read(path).unwrap_or_default();
-    if text.is_empty() {
-        return Err(Exception::illegal_argument("File does not exist or empty file provided."));
-    }
-    let delimiter = match parsed.value("payload-delimiter") {
-        None | Some("\\n") => "\n",
-        Some(other) => other,
+    let bytes = match std::fs::read(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
+        read => read.map_err(|error| user_file::refusal(path.as_ref(), &error))?,
     };
-    let text = String::from_utf8_lossy(&text);
-    let mut lines: Vec<_> = text.split(delimiter).map(|line| line.as_bytes().to_vec()).collect();
-    while lines.last().is_some_and(Vec::is_empty) {
-        lines.pop();
+    let lines = split(bytes, parsed.value("payload-delimiter").unwrap_or("\n"))?;
+    if lines.is_empty() {
+        return Err(Exception::illegal_argument("File does not exist or empty file provided."));
     }
     say(&format!("Number of records read: {}\n", lines.len()));
     Ok(lines)
+}
+
+/// The payloads of a file, as Java's `Scanner` finds them: one delimiter at either end is passed over.
+fn split(bytes: Vec<u8>, delimiter: &str) -> Result<Vec<Vec<u8>>, Exception> {
+    // Without a byte-order mark the file may be no text at all, and its bytes are sent as they are.
+    let is_marked =
+        matches!(bytes[..], [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..]);
+    let text = is_marked.then(|| encoding::decode(&bytes)).flatten();
+    let bytes = text.map_or(bytes, String::into_bytes);
+    let mut parts = Separator::new(delimiter).split(&bytes)?;
+    parts.pop_if(|last| last.is_empty());
+    let skipped = usize::from(parts.first().is_some_and(|first| first.is_empty()));
+    Ok(parts.into_iter().skip(skipped).map(<[u8]>::to_vec).collect())
 }
 
 #[cfg(test)]
@@ -93,5 +105,14 @@ mod tests {
     fn growing_numbers() {
         let mut payload = Payload::Monotonic { text: String::new() };
         assert_eq!(payload.next(7), b"7");
+    }
+
+    #[test]
+    fn payloads_of_files() {
+        let split = |bytes: &[u8], delimiter| split(bytes.to_vec(), delimiter).expect("payloads");
+        assert_eq!(split(b"a\tb\tc", r"\t"), [b"a", b"b", b"c"]);
+        assert_eq!(split(b"\na\n\n\xff\n\n", r"\n"), [&b"a"[..], b"", b"\xff", b""]);
+        assert_eq!(split(b"\xff\xfea\0\r\0\n\0b\0", r"\r\n"), [b"a", b"b"]);
+        assert!(split(b"", "\n").is_empty() && split(b"\n", "\n").is_empty());
     }
 }
