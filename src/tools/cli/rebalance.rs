@@ -25,6 +25,9 @@ pub(super) fn run(args: &[String]) -> i32 {
 async fn rebalance(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     let wish = Wish { onto: command::ids(parsed, "add")?, off: command::ids(parsed, "remove")? };
     let rate = command::number(parsed, "throttle")?;
+    if parsed.has("cancel") && (parsed.has("execute") || parsed.has("wait")) {
+        return Err(Failure::misread("--cancel goes with neither --execute nor --wait"));
+    }
     // A wait for moves is patient with brokers that are gone. The first answer must come in the usual time.
     cluster.any().await?;
     if parsed.has("cancel") {
@@ -32,7 +35,7 @@ async fn rebalance(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failur
         say(&format!("cancelled the moves of {}\n", counted(count, "partition")));
         return Ok(0);
     }
-    if parsed.has("wait") {
+    if parsed.has("wait") && !parsed.has("execute") {
         moving::follow(cluster).await?;
         moving::clear_all_limits(cluster).await?;
         say("no partition moves\n");
@@ -145,6 +148,18 @@ mod tests {
             let mut cluster = Cluster::new(&address, Settings::default(), Duration::ZERO);
             let failure = rebalance(&parsed, &mut cluster).await.expect_err("no broker");
             assert_eq!(failure.code, command::UNANSWERED, "{task}: {failure:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn execute_goes_with_wait_but_not_with_cancel() {
+        let (_socket, address) = testing::refusing();
+        for (other, is_refused) in [("--wait", false), ("--cancel", true)] {
+            let args = ["-b", address.as_str(), "--execute", other].map(str::to_owned);
+            let parsed = TOOL.parse(&args).expect("a command line");
+            let mut cluster = Cluster::new(&address, Settings::default(), Duration::ZERO);
+            let failure = rebalance(&parsed, &mut cluster).await.expect_err("no broker");
+            assert_eq!(failure.code != command::UNANSWERED, is_refused, "{other}: {failure:?}");
         }
     }
 

@@ -72,7 +72,10 @@ pub struct Complaint {
 impl Complaint {
     /// The usage and the message, as most tools print them.
     pub fn text(&self) -> String {
-        let message = justified(&format!("{}: error: {}", self.program, self.message));
+        let message = format!("{}: error: {}", self.program, self.message);
+        // Only Kafka's tools must look like Kafka's.
+        let message =
+            if self.program.starts_with("vltava ") { message } else { justified(&message) };
         format!("{}\n{message}\n", self.usage)
     }
 }
@@ -364,5 +367,13 @@ mod tests {
             complaint.message.starts_with("argument --id/-i: could not convert 'y' to Integer")
         );
         assert!(complaint.text().contains("\n            go [-h] --id"));
+    }
+
+    #[test]
+    fn our_own_commands_complain_in_one_line() {
+        let message = "argument --wait: not allowed with argument --execute ".repeat(2);
+        let complaint =
+            Program { name: "vltava tool", ..TOOL }.complaint(TOOL.help, message.clone());
+        assert!(complaint.text().ends_with(&format!("vltava tool: error: {message}\n")));
     }
 }
