@@ -111,12 +111,14 @@ fn check(parsed: &Parsed) -> i32 {
         variables,
         overrides: parsed.values("override").to_vec(),
     });
-    match sources.and_then(|sources| sources.load()) {
+    let sources = sources.map_err(|error| vec![error.to_string()]);
+    match sources.and_then(|sources| sources.load_with_all_errors()) {
         Ok(config) => examine(&config, file, &System, &mut findings),
-        Err(error) => findings.error(
-            error.to_string(),
-            "put this right and check again: the other checks need settings that are valid",
-        ),
+        Err(errors) => {
+            let next =
+                "put this right and check again: the other checks need settings that are valid";
+            errors.into_iter().for_each(|error| findings.error(error, next));
+        }
     }
     findings.0.sort_by_key(|finding| finding.level);
     say(&if parsed.has("json") { findings.json() } else { findings.text(file) });

@@ -494,15 +494,7 @@ fn effective(originals: &BTreeMap<String, String>, overlay: &Overlay) -> BTreeMa
 }
 
 fn parse_all(settings: &BTreeMap<String, String>) -> Result<Vec<Option<Value>>, String> {
-    let parse = |key: &Key| match (settings.get(key.name), key.default) {
-        (Some(text), _) => value::parse(key, text).map(Some),
-        (None, Fallback::Value(text)) => value::parse(key, text).map(Some),
-        (None, Fallback::Null) => Ok(None),
-        (None, Fallback::Required) => Err(format!(
-            "Missing required configuration \"{}\" which has no default value.",
-            key.name
-        )),
-    };
+    let parse = |key: &Key| parse_key(key, settings);
     // Only the first mistake is reported, and Kafka's order of definition decides which one is the first.
     let mut values = vec![None; BROKER.len()];
     for &at in keys::definition_order() {
@@ -514,6 +506,25 @@ fn parse_all(settings: &BTreeMap<String, String>) -> Result<Vec<Option<Value>>, 
         values.push(parse(key)?);
     }
     Ok(values)
+}
+
+fn parse_key(key: &Key, settings: &BTreeMap<String, String>) -> Result<Option<Value>, String> {
+    match (settings.get(key.name), key.default) {
+        (Some(text), _) => value::parse(key, text).map(Some),
+        (None, Fallback::Value(text)) => value::parse(key, text).map(Some),
+        (None, Fallback::Null) => Ok(None),
+        (None, Fallback::Required) => Err(format!(
+            "Missing required configuration \"{}\" which has no default value.",
+            key.name
+        )),
+    }
+}
+
+/// The mistake of every key whose value is invalid or missing, beginning with the one that stops a start.
+pub(super) fn invalid_values(mut settings: BTreeMap<String, String>) -> Vec<String> {
+    tie_node_id(&mut settings);
+    let keys = keys::definition_order().iter().filter_map(|at| BROKER.get(*at)).chain(OWN);
+    keys.filter_map(|key| parse_key(key, &settings).err()).collect()
 }
 
 #[cfg(test)]

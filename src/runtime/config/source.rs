@@ -9,7 +9,7 @@ use std::path::Path;
 use ::config::{ConfigError, Map, Source, Value, ValueKind};
 
 use super::properties::parse_properties;
-use super::server::{Config, Remarks};
+use super::server::{Config, Remarks, invalid_values};
 use super::{environment, providers};
 use crate::error::Error;
 
@@ -59,6 +59,16 @@ impl Sources<'_> {
             None => error,
         })?;
         Ok(config.with_remarks(remarks))
+    }
+
+    /// As [`Sources::load`], but with an error for each invalid value instead of the first alone.
+    pub fn load_with_all_errors(&self) -> Result<Config, Vec<String>> {
+        self.load().map_err(|first| {
+            let all = self.settings().map(|(settings, _)| invalid_values(settings));
+            let file = self.file.map(|file| format!("{}: ", file.display())).unwrap_or_default();
+            let others = all.unwrap_or_default().into_iter().skip(1).map(|why| file.clone() + &why);
+            std::iter::once(first.to_string()).chain(others).collect()
+        })
     }
 
     /// The layered settings, references resolved, not yet checked; and remarks for the operator.
@@ -210,6 +220,18 @@ mod tests {
             );
             assert!(config.warnings().is_empty(), "{name}: {:?}", config.warnings());
             assert_eq!(config.log_dirs(), [Path::new(log_dir)]);
+        }
+    }
+
+    #[test]
+    fn every_invalid_value_can_be_named() {
+        let wrong = ["compression.type=zst", "log.cleanup.policy=delte"];
+        let overrides = ["node.id=1", "process.roles=broker"].iter().chain(&wrong);
+        let overrides = overrides.map(|text| (*text).to_owned()).collect();
+        let sources = Sources { overrides, ..Sources::default() };
+        let errors = sources.load_with_all_errors().expect_err("two are invalid");
+        for value in ["zst for", "delte for"] {
+            assert_eq!(errors.iter().filter(|why| why.contains(value)).count(), 1, "{errors:?}");
         }
     }
 }
