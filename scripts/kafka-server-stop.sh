@@ -1,5 +1,5 @@
 #!/bin/sh
-# Asks the nodes of this user to stop: all of them, or the one with --node-id=N, or those with --process-role=R.
+# Asks the nodes of this machine to stop: all of them, or the one with --node-id=N, or those with --process-role=R.
 # A node ends when it has given up its leaderships and closed its logs.
 node="" role=""
 for option in "$@"; do
@@ -24,7 +24,7 @@ settings() {
 } 2>/dev/null
 property() { sed -n "s/^[[:space:]]*$1[[:space:]]*[=:[:space:]][[:space:]]*//p" | sed 's/[[:space:]]*$//' | tail -n 1; }
 found=
-for pid in $(pgrep -u "$(id -u)" -x vltava); do
+for pid in $(pgrep -x vltava); do
   case $(words "$pid" | sed -n 2p) in server|server-start) ;; *) continue ;; esac
   # The first word after the command that is neither an option nor the value of --override.
   file=$(words "$pid" | sed -e 1,2d -e '/^--override$/{N;d;}' -e '/^-/d' | head -n 1)
