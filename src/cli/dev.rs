@@ -20,7 +20,11 @@ const DEV: Program =
     Program { name: "vltava dev", help: include_str!("usage/dev.txt"), commands: &[] };
 
 /// The port of the console, unless it is taken.
-pub(super) const CONSOLE_PORT: u16 = 8080;
+const CONSOLE_PORT: u16 = 8080;
+/// The file in the data directory with the console's port of the last start.
+const CONSOLE_PORT_FILE: &str = "console.port";
+/// The line behind Ctrl-C. With thousands of partitions the end takes seconds.
+pub(super) const STOPPING: &str = "stopping: the logs are being closed, which may take a while\n";
 /// The filters of the log with `--log`, and without it.
 const LOG: &str = "info,sled=warn,actix=warn";
 const PROBLEMS: &str = "warn";
@@ -48,7 +52,9 @@ pub(super) fn run(arguments: &[String]) -> i32 {
     let log = if options.log { LOG } else { PROBLEMS };
     match prepare(&options) {
         Ok((config, client)) => {
-            server::serve(config, log, move |running| welcome(running, &options, client.as_deref()))
+            let ready =
+                move |running: &node::Running| welcome(running, &options, client.as_deref());
+            server::serve_with_advice(config, log, ready, advice)
         }
         Err(error) => {
             complain(&format!("vltava dev: {error}\n"));
@@ -110,7 +116,7 @@ fn prepare(options: &Options) -> Result<(Config, Option<PathBuf>), Error> {
             "metrics.prometheus.listener=127.0.0.1:{}",
             usual_port(options.port, status::DEFAULT_PORT)
         ),
-        format!("console.listener=127.0.0.1:{}", usual_port(options.port, CONSOLE_PORT)),
+        format!("console.listener=127.0.0.1:{}", console_port(options.port, &options.dir)),
     ];
     let (mut users, mut client, mut secured) = (Vec::new(), None, Vec::new());
     if options.secure {
@@ -138,10 +144,37 @@ fn prepare(options: &Options) -> Result<(Config, Option<PathBuf>), Error> {
 }
 
 /// The port for `vltava status` or the console of a node on `port`: the `usual` one if that is free, else any.
-pub(super) fn usual_port(port: u16, usual: u16) -> u16 {
-    let is_free = |port| std::net::TcpListener::bind(("127.0.0.1", port)).is_ok();
+fn usual_port(port: u16, usual: u16) -> u16 {
     // Only one node has the usual ports, so that no two can ask for the same ones here.
     if port == 9092 && is_free(usual) { usual } else { 0 }
+}
+
+fn is_free(port: u16) -> bool {
+    std::net::TcpListener::bind(("127.0.0.1", port)).is_ok()
+}
+
+/// The console's port for a node on `port`: the usual one, else that of the last start with `dir`, else any. So a
+/// bookmark goes on working.
+pub(super) fn console_port(port: u16, dir: &Path) -> u16 {
+    let last = || std::fs::read_to_string(dir.join(CONSOLE_PORT_FILE)).ok()?.trim().parse().ok();
+    match usual_port(port, CONSOLE_PORT) {
+        0 if port != 0 => last().filter(|last| is_free(*last)).unwrap_or(0),
+        usual => usual,
+    }
+}
+
+/// Keeps the port of the console's address for the next start with `dir`.
+pub(super) fn remember_console(url: &str, dir: &Path) {
+    if let Some(port) = url.rsplit(':').next().and_then(|port| port.parse::<u16>().ok()) {
+        // Without the file the next start takes another port.
+        let _ = std::fs::write(dir.join(CONSOLE_PORT_FILE), format!("{port}\n"));
+    }
+}
+
+/// The words to add to the error that has ended a node.
+pub(super) fn advice(error: &str) -> &'static str {
+    let is_taken = error.contains("the listener ") && error.contains("Address already in use");
+    if is_taken { "; --port takes another one" } else { "" }
 }
 
 /// Prints how to go on, after a first round through the node if that is asked for.
@@ -150,12 +183,20 @@ fn welcome(running: &node::Running, options: &Options, client: Option<&Path>) {
     let status = running.metrics_address().map(|address| address.to_string()).unwrap_or_default();
     let dir = options.dir.display();
     let console = running.console_url().unwrap_or("off");
+    if options.port != 0 {
+        remember_console(console, &options.dir);
+    }
+    actix_rt::spawn(async {
+        tool::interrupted().await;
+        complain(STOPPING);
+    });
     say(&format!(
         "vltava is running: {address}\nconsole: {console}\ndata directory: {dir}\nstop it with Ctrl-C\n\n"
     ));
     if let Some(client) = client {
         let settings = std::fs::read_to_string(client).unwrap_or_default();
         say(&format!("clients need these settings, from {}:\n{settings}\n", client.display()));
+        say(&dev_secure::console_login(client));
     }
     let client = client.map(|file| file.display().to_string());
     if !options.hello {
@@ -292,5 +333,17 @@ mod tests {
         let quoted = format!("'{}/it'\\''s here/vltava'", folder.display());
         assert_eq!(called(&[&other, &here]), quoted);
         assert_eq!(called(&[]), quoted);
+    }
+
+    #[test]
+    fn the_console_keeps_its_port_while_that_is_free() {
+        let folder = tempfile::tempdir().expect("a folder");
+        assert_eq!(console_port(26_000, folder.path()), 0);
+        let socket = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+        let address = socket.local_addr().expect("an address");
+        remember_console(&format!("http://{address}"), folder.path());
+        assert_eq!(console_port(26_000, folder.path()), 0);
+        drop(socket);
+        assert_eq!(console_port(26_000, folder.path()), address.port());
     }
 }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
-use std::io::BufRead as _;
+use std::io::{BufRead as _, BufReader};
 use std::net::TcpListener;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -20,10 +20,11 @@ use tokio::time::Instant;
 use super::{complain, dev, say, tool};
 use crate::client::{self, Cluster};
 use crate::clock::Clock;
-use crate::config::Sources;
+use crate::config::{Config, Sources};
 use crate::console::gate;
 use crate::error::Error;
 use crate::node::format::format_if_new;
+use crate::types::host_port;
 
 /// The most nodes of a development cluster.
 pub(super) const NODES_MAX: u16 = 9;
@@ -53,8 +54,8 @@ struct Member {
     id: u16,
     dir: PathBuf,
     address: String,
-    /// The port of its console, if it has one.
-    console: Option<u16>,
+    /// The address of its console, if it has one whose port is known.
+    console: Option<String>,
     process: Option<Child>,
     logs_here: bool,
 }
@@ -92,11 +93,26 @@ fn ports(port: u16, nodes: u16) -> Result<(Vec<u16>, Vec<u16>), Error> {
 }
 
 /// The port of the first node's console. It must be known before that node has bound it.
-fn console_port(port: u16) -> Result<u16, Error> {
-    match dev::usual_port(port, dev::CONSOLE_PORT) {
+fn console_port(port: u16, home: &Path) -> Result<u16, Error> {
+    match dev::console_port(port, home) {
         0 => Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.port()),
         usual => Ok(usual),
     }
+}
+
+/// Whether an override names a port of the console or the metrics. Only one node can have it.
+fn is_for_first_node(setting: &str) -> bool {
+    let Some((name, value)) = setting.split_once('=') else { return false };
+    let port = value.trim().rsplit(':').next().unwrap_or_default();
+    matches!(name.trim(), "console.listener" | "metrics.prometheus.listener")
+        && !matches!(port, "" | "0")
+}
+
+fn console_url(config: &Config) -> Option<String> {
+    let (host, port) = config.console_listener().filter(|(_, port)| *port != 0)?;
+    let is_secure = config.get("console.security.protocol").is_some_and(|name| name == "SSL");
+    let host = if matches!(host, "" | "0.0.0.0") { "127.0.0.1" } else { host };
+    Some(format!("http{}://{}", if is_secure { "s" } else { "" }, host_port(host, port)))
 }
 
 /// Whether the nodes of a cluster have their directories in `dir`.
@@ -119,7 +135,7 @@ fn prepare(plan: &Plan) -> Result<Vec<Member>, Error> {
     let (brokers, controllers) = ports(plan.port, plan.nodes)?;
     let voters = (1..=plan.nodes.min(CONTROLLERS_MAX)).zip(&controllers);
     let voters: Vec<_> = voters.map(|(id, port)| format!("{id}@127.0.0.1:{port}")).collect();
-    let console = console_port(plan.port)?;
+    let console = console_port(plan.port, &home)?;
     let mut members = Vec::new();
     let mut cluster_id: Option<String> = None;
     for ((id, broker), controller) in (1..).zip(&brokers).zip(&controllers) {
@@ -133,7 +149,9 @@ fn prepare(plan: &Plan) -> Result<Vec<Member>, Error> {
         if id == 1 {
             settings.push(format!("console.listener=127.0.0.1:{console}"));
         }
-        settings.extend(plan.overrides.iter().cloned());
+        settings.extend(
+            plan.overrides.iter().filter(|one| id == 1 || !is_for_first_node(one)).cloned(),
+        );
         let text = format!("# Written by vltava dev at each start.\n{}\n", settings.join("\n"));
         std::fs::write(&file, &text)?;
         let sources = Sources {
@@ -150,7 +168,7 @@ fn prepare(plan: &Plan) -> Result<Vec<Member>, Error> {
         let formatted = format_if_new(&config, cluster_id.as_deref(), Clock::System.now());
         cluster_id = Some(formatted.map_err(|failure| Error::Config(failure.to_string()))?);
         let address = format!("127.0.0.1:{broker}");
-        let console = (id == 1).then_some(console);
+        let console = console_url(&config);
         members.push(Member { id, dir, address, console, process: None, logs_here: plan.log });
     }
     Ok(members)
@@ -191,6 +209,9 @@ async fn serve(mut members: Vec<Member>, plan: &Plan) -> Result<(), Error> {
         }
         Err(error) => Err(error),
     };
+    if outcome.is_ok() {
+        complain(dev::STOPPING);
+    }
     // A second signal does not wait for their end.
     tokio::select! {
         () = end_all(&mut members) => {}
@@ -223,6 +244,9 @@ fn heeds_hangup(status: &str) -> bool {
 async fn attend(members: &mut [Member], plan: &Plan) -> Result<(), Error> {
     await_serving(members).await?;
     say(&welcome(members, plan));
+    if let Some(url) = members.iter().find_map(|member| member.console.as_deref()) {
+        dev::remember_console(url, &home(&plan.dir));
+    }
     let mut lines = lines_of_input();
     let mut input_ended = false;
     loop {
@@ -251,8 +275,7 @@ async fn await_serving(members: &mut [Member]) -> Result<(), Error> {
     loop {
         for member in members.iter_mut() {
             if let Some(ended) = member.ended() {
-                let log = member.dir.join("log");
-                let why = format!("node {} has ended ({ended}): see {}", member.id, log.display());
+                let why = format!("node {} has ended ({ended}){}", member.id, member.last_words());
                 return Err(Error::Config(why));
             }
         }
@@ -278,9 +301,8 @@ fn welcome(members: &[Member], plan: &Plan) -> String {
     let (program, all) = (dev::program(), addresses(members));
     let nodes: String = members.iter().map(Member::line).collect();
     let at = format!("--bootstrap-server {all}");
-    let console = members.iter().find_map(|member| member.console);
-    let console =
-        console.map(|port| format!("console: http://127.0.0.1:{port}\n")).unwrap_or_default();
+    let console = members.iter().find_map(|member| member.console.as_deref());
+    let console = console.map(|url| format!("console: {url}\n")).unwrap_or_default();
     format!(
         "\
 vltava is running: {all}
@@ -390,6 +412,18 @@ impl Member {
         Some(status)
     }
 
+    /// The last line of the node's log, which says why it has ended, and the log's name.
+    fn last_words(&self) -> String {
+        if self.logs_here {
+            return String::new();
+        }
+        let path = self.dir.join("log");
+        let lines = File::open(&path).into_iter().flat_map(|file| BufReader::new(file).lines());
+        let last = lines.map_while(Result::ok).last().unwrap_or_default();
+        let last = last.strip_prefix("vltava: ").unwrap_or(&last);
+        format!(": {last}{}\nits log is {}", dev::advice(last), path.display())
+    }
+
     fn line(&self) -> String {
         let state = match &self.process {
             Some(process) => format!("process {}", process.id()),
@@ -411,7 +445,7 @@ mod tests {
     fn the_nodes_of_a_plan_form_one_cluster() {
         let folder = tempfile::tempdir().expect("a folder");
         let dir = folder.path().join("data");
-        let overrides = vec!["num.partitions=3".to_owned()];
+        let overrides = ["num.partitions=3", "console.listener=:1"].map(str::to_owned).to_vec();
         let plan = Plan { dir, port: 0, nodes: 4, overrides, log: false };
         let ids = |members: &[Member]| {
             let read = |member: &Member| {
@@ -430,6 +464,14 @@ mod tests {
         let text = std::fs::read_to_string(members[3].dir.join("server.properties"));
         let text = text.expect("it is written");
         assert!(text.contains("process.roles=broker\n") && text.contains("num.partitions=3"));
+        let consoles: Vec<_> = members.iter().map(|member| member.console.as_deref()).collect();
+        assert_eq!(consoles, [Some("http://127.0.0.1:1"), None, None, None]);
+        let why = "the listener L cannot be opened: Address already in use";
+        std::fs::write(members[1].dir.join("log"), format!("starting\nvltava: {why}\n"))
+            .expect("written");
+        assert!(
+            members[1].last_words().starts_with(&format!(": {why}; --port takes another one\n"))
+        );
         assert!(ports(u16::MAX, 3).is_err());
     }
 

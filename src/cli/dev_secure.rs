@@ -71,6 +71,13 @@ pub(super) fn prepare(dir: &Path, port: u16, controller_port: u16) -> Result<Sec
     Ok(Secured { client, settings, user })
 }
 
+/// The lines that say how to log in to the console, by the client's settings.
+pub(super) fn console_login(client: &Path) -> String {
+    let line =
+        |password| format!("log in to the console as {USER}, with the password {password}\n\n");
+    password_in(client).map(line).unwrap_or_default()
+}
+
 fn login(password: &str) -> String {
     format!("{LOGIN_MODULE} required username=\"{USER}\" password=\"{password}\";")
 }

@@ -42,6 +42,16 @@ pub(super) fn serve(
     log: &str,
     ready: impl FnOnce(&node::Running) + 'static,
 ) -> i32 {
+    serve_with_advice(config, log, ready, |_| "")
+}
+
+/// As [`serve`]. `advice` returns the words to print behind the error that ends the node.
+pub(super) fn serve_with_advice(
+    config: Config,
+    log: &str,
+    ready: impl FnOnce(&node::Running) + 'static,
+    advice: fn(&str) -> &'static str,
+) -> i32 {
     start_logging(log, config.logging_format() == "json");
     for note in config.notes() {
         tracing::info!("{note}");
@@ -60,7 +70,7 @@ pub(super) fn serve(
     match outcome {
         Ok(()) => 0,
         Err(error) => {
-            complain(&format!("vltava: {error}\n"));
+            complain(&format!("vltava: {error}{}\n", advice(&error.to_string())));
             1
         }
     }
