@@ -13,7 +13,6 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -203,8 +202,8 @@ async fn serve(mut members: Vec<Member>, plan: &Plan) -> Result<(), Error> {
         Ok(()) => {
             tokio::select! {
                 outcome = attend(&mut members, plan) => outcome,
-                _ = tool::interrupted() => Ok(()),
-                () = hung_up() => Ok(()),
+                // The nodes have process groups of their own: without the terminal they would run on unnoticed.
+                _ = tool::told_to_end() => Ok(()),
             }
         }
         Err(error) => Err(error),
@@ -219,25 +218,6 @@ async fn serve(mut members: Vec<Member>, plan: &Plan) -> Result<(), Error> {
     }
     members.iter_mut().for_each(Member::kill);
     outcome
-}
-
-/// Waits until the terminal is closed. The nodes have process groups of their own: they would run on, and nobody would
-/// know of them. With `nohup` this is wanted.
-async fn hung_up() {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    match heeds_hangup(&status).then(|| signal(SignalKind::hangup())) {
-        Some(Ok(mut hangup)) => {
-            hangup.recv().await;
-        }
-        _ => std::future::pending().await,
-    }
-}
-
-/// Whether a process with this status in `/proc` does not ignore the signal for a closed terminal, which is the first.
-fn heeds_hangup(status: &str) -> bool {
-    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    ignored.is_some_and(|mask| mask & 1 == 0)
 }
 
 /// Waits until the cluster serves, then carries out commands. Returns only with an error.
@@ -473,13 +453,6 @@ mod tests {
             members[1].last_words().starts_with(&format!(": {why}; --port takes another one\n"))
         );
         assert!(ports(u16::MAX, 3).is_err());
-    }
-
-    #[test]
-    fn nohup_keeps_the_cluster() {
-        assert!(heeds_hangup("Name:\tvltava\nSigIgn:\t0000000000001000\nSigCgt:\t0"));
-        assert!(!heeds_hangup("SigIgn:\t0000000000001001\n"));
-        assert!(!heeds_hangup(""), "another system does not tell");
     }
 
     #[test]

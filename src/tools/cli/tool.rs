@@ -53,6 +53,28 @@ pub async fn interrupted() -> i32 {
     }
 }
 
+/// As [`interrupted`], and also ends when the terminal is closed, unless `nohup` has started the tool. Records and
+/// offsets that wait can then be sent. That signal may come twice, so it does not count while a tool finishes.
+pub async fn told_to_end() -> i32 {
+    use tokio::signal::unix::{SignalKind, signal};
+    const SIGHUP: i32 = 129;
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let Some(Ok(mut hangup)) = heeds_hangup(&status).then(|| signal(SignalKind::hangup())) else {
+        return interrupted().await;
+    };
+    tokio::select! {
+        code = interrupted() => code,
+        _ = hangup.recv() => SIGHUP,
+    }
+}
+
+/// Whether a process with this status in `/proc` does not ignore the signal for a closed terminal, which is the first.
+fn heeds_hangup(status: &str) -> bool {
+    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
+    ignored.is_some_and(|mask| mask & 1 == 0)
+}
+
 /// Finishes a tool's work, unless another signal arrives: `code` becomes the exit code of that signal.
 pub(super) async fn unless_interrupted(work: impl Future<Output = ()>, code: &mut i32) {
     tokio::select! {
@@ -361,6 +383,13 @@ mod tests {
         let list = IncludeList::new("(?!_).*").expect("Java's expressions look ahead");
         assert_eq!(list.includes("orders"), Ok(true));
         assert_eq!(list.includes("__consumer_offsets"), Ok(false));
+    }
+
+    #[test]
+    fn nohup_keeps_a_tool_running() {
+        assert!(heeds_hangup("Name:\tvltava\nSigIgn:\t0000000000001000\nSigCgt:\t0"));
+        assert!(!heeds_hangup("SigIgn:\t0000000000001001\n"));
+        assert!(!heeds_hangup(""), "another system does not tell");
     }
 
     #[test]

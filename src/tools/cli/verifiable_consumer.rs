@@ -115,7 +115,7 @@ async fn consume(options: Options) -> i32 {
     let auto_commit = options.consumer.auto_commit;
     let mut consumer = Consumer::new(options.consumer);
     let (mut left, mut code) = (options.max, 0);
-    let mut interrupt = std::pin::pin!(tool::interrupted());
+    let mut interrupt = std::pin::pin!(tool::told_to_end());
     while left > 0 {
         let polled = tokio::select! {
             polled = consumer.poll(None) => polled,

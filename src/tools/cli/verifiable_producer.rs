@@ -103,7 +103,7 @@ async fn produce(options: Options) -> Result<i32, Exception> {
     let pace = Pace::new((options.throughput >= 0).then_some(options.throughput as f64));
     let mut producer: Producer<Sent> = Producer::new(options.producer, &options.topic);
     let (mut sent, mut acked, mut code) = (0_u64, 0_u64, 0);
-    let mut interrupt = std::pin::pin!(tool::interrupted());
+    let mut interrupt = std::pin::pin!(tool::told_to_end());
     'sending: while sent < options.max {
         while let Some(due) = pace.next(sent) {
             tokio::select! {

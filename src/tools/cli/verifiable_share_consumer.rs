@@ -139,7 +139,7 @@ async fn consume(settings: Settings, options: Options) -> i32 {
     let mut consumer = ShareConsumer::new(settings);
     let mut renewed = BTreeMap::new();
     let (mut acknowledged, mut code) = (0, 0);
-    let mut interrupt = std::pin::pin!(tool::interrupted());
+    let mut interrupt = std::pin::pin!(tool::told_to_end());
     while acknowledged < options.max {
         let polled = tokio::select! {
             polled = consumer.poll(None) => polled,

@@ -57,7 +57,7 @@ async fn consume(options: Options) -> (u64, i32) {
     let timeout = options.timeout_ms.map(Duration::from_millis);
     let mut consumer = Consumer::new(options.consumer);
     let (mut count, mut code) = (0, 0);
-    let mut interrupt = std::pin::pin!(tool::interrupted());
+    let mut interrupt = std::pin::pin!(tool::told_to_end());
     let mut end = timeout.map(|timeout| Instant::now() + timeout);
     while count < max {
         let polled = tokio::select! {

@@ -109,7 +109,7 @@ fn parse(args: &[String]) -> Result<(Settings, Options), Stop> {
 async fn consume(settings: Settings, options: &Options) -> (u64, i32) {
     let mut consumer = ShareConsumer::new(settings);
     let (mut count, mut code) = (0, 0);
-    let mut interrupt = std::pin::pin!(tool::interrupted());
+    let mut interrupt = std::pin::pin!(tool::told_to_end());
     let mut end = options.timeout.map(|timeout| Instant::now() + timeout);
     while count < options.max_messages {
         let polled = tokio::select! {

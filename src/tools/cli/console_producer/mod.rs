@@ -69,7 +69,7 @@ async fn produce(options: Options) -> Result<i32, Exception> {
     };
     let mut outcome = tokio::select! {
         outcome = sending.run(read) => outcome.map(|()| 0),
-        signal = tool::interrupted() => Ok(signal),
+        signal = tool::told_to_end() => Ok(signal),
     };
     // Buffered records are still sent. A second interrupt ends the wait for them.
     tokio::select! {
