@@ -1,15 +1,48 @@
-//! The parts of an X.509 certificate that this module decides by. `trust` leaves the rest to webpki.
+//! The parts of an X.509 certificate that this module decides by.
 
-use super::name;
+use std::collections::BTreeSet;
+
+use super::name::{self, Name};
 use crate::der::{self, Element, Reader, time};
 
-const BASIC_CONSTRAINTS: &[u8] = &[0x55, 0x1d, 19];
-const KEY_USAGE: &[u8] = &[0x55, 0x1d, 15];
-const EXTENDED_KEY_USAGE: &[u8] = &[0x55, 0x1d, 37];
-const ALTERNATIVE_NAMES: &[u8] = &[0x55, 0x1d, 17];
+/// The identifiers of the extensions that this module reads.
+pub(super) mod extension {
+    pub(crate) const KEY_USAGE: &[u8] = &[0x55, 0x1d, 15];
+    pub(crate) const ALTERNATIVE_NAMES: &[u8] = &[0x55, 0x1d, 17];
+    pub(crate) const BASIC_CONSTRAINTS: &[u8] = &[0x55, 0x1d, 19];
+    pub(crate) const NAME_CONSTRAINTS: &[u8] = &[0x55, 0x1d, 30];
+    pub(crate) const POLICIES: &[u8] = &[0x55, 0x1d, 32];
+    pub(crate) const POLICY_MAPPINGS: &[u8] = &[0x55, 0x1d, 33];
+    pub(crate) const POLICY_CONSTRAINTS: &[u8] = &[0x55, 0x1d, 36];
+    pub(crate) const EXTENDED_KEY_USAGE: &[u8] = &[0x55, 0x1d, 37];
+    pub(crate) const INHIBIT_ANY_POLICY: &[u8] = &[0x55, 0x1d, 54];
+    /// It only says where revocation lists are; they come from `ssl.crl.location`.
+    const DISTRIBUTION_POINTS: &[u8] = &[0x55, 0x1d, 31];
 
-/// The bit of the key usage that allows to sign certificates.
+    pub(super) const UNDERSTOOD: [&[u8]; 10] = [
+        KEY_USAGE,
+        ALTERNATIVE_NAMES,
+        BASIC_CONSTRAINTS,
+        NAME_CONSTRAINTS,
+        POLICIES,
+        POLICY_MAPPINGS,
+        POLICY_CONSTRAINTS,
+        EXTENDED_KEY_USAGE,
+        INHIBIT_ANY_POLICY,
+        DISTRIBUTION_POINTS,
+    ];
+}
+
+/// The bits of the key usage that allow to sign a handshake, and certificates.
+const SIGNS: u8 = 0x80;
 const SIGNS_CERTIFICATES: u8 = 0x04;
+
+/// The tags of the kinds of alternative names.
+pub(super) const EMAIL: u8 = 0x81;
+pub(super) const DNS: u8 = 0x82;
+pub(super) const DIRECTORY: u8 = der::field(4);
+pub(super) const URI: u8 = 0x86;
+pub(super) const IP: u8 = 0x87;
 
 /// A certificate, read in place. Nothing about it is checked.
 #[derive(Clone, Debug)]
@@ -82,8 +115,10 @@ impl<'a> Certificate<'a> {
         let subject = parts.read(der::SEQUENCE)?;
         let public_key = parts.read(der::SEQUENCE)?;
         let extensions = parts.find(|part| part.tag == der::field(3));
-        let extensions = extensions.and_then(|field| field.inside().read(der::SEQUENCE));
-        let extensions = extensions.map_or(Reader::new(&[]), |list| list.inside());
+        let extensions = match extensions {
+            Some(field) => field.inside().read(der::SEQUENCE)?.inside(),
+            None => Reader::new(&[]),
+        };
         Some(Self {
             version,
             serial,
@@ -101,37 +136,66 @@ impl<'a> Certificate<'a> {
         self.extensions.clone().filter_map(|element| Extension::read(&element))
     }
 
-    fn extension(&self, id: &[u8]) -> Option<&'a [u8]> {
+    /// The value of an extension.
+    pub(super) fn extension(&self, id: &[u8]) -> Option<&'a [u8]> {
         self.extensions().find(|extension| extension.id == id).map(|extension| extension.value)
     }
 
-    /// Whether certificates that this one has signed count. Java's rule: before version 3 nothing in a certificate
-    /// could say so, and since then it must.
-    pub(super) fn is_authority(&self) -> bool {
-        if self.version < 3 {
-            return true;
-        }
-        let constraints = self
-            .extension(BASIC_CONSTRAINTS)
-            .and_then(|value| Reader::new(value).read(der::SEQUENCE));
-        let flag = constraints.and_then(|constraints| constraints.inside().read(der::BOOLEAN));
-        let usage =
-            self.extension(KEY_USAGE).and_then(|value| Reader::new(value).read(der::BIT_STRING));
-        flag.is_some_and(|flag| flag.content != [0])
-            && usage.is_none_or(|usage| {
-                usage.content.get(1).is_some_and(|bits| bits & SIGNS_CERTIFICATES != 0)
-            })
+    fn basic_constraints(&self) -> Option<Reader<'a>> {
+        let value = self.extension(extension::BASIC_CONSTRAINTS)?;
+        Some(Reader::new(value).read(der::SEQUENCE)?.inside())
     }
 
-    /// Whether every extension that must be understood is one of those that this module reads.
-    pub(super) fn is_understood(&self) -> bool {
-        let known = [BASIC_CONSTRAINTS, KEY_USAGE, EXTENDED_KEY_USAGE, ALTERNATIVE_NAMES];
-        self.extensions().all(|extension| !extension.is_critical || known.contains(&extension.id))
+    /// Whether the key usage has this bit, or does not limit the key.
+    fn allows(&self, bit: u8) -> bool {
+        self.extension(extension::KEY_USAGE).is_none_or(|value| {
+            let usage = Reader::new(value).read(der::BIT_STRING);
+            usage.and_then(|usage| usage.content.get(1)).is_some_and(|bits| bits & bit != 0)
+        })
+    }
+
+    /// Whether the certificate says that it may sign others.
+    pub(super) fn is_authority(&self) -> bool {
+        let flag = self.basic_constraints().and_then(|mut parts| parts.read(der::BOOLEAN));
+        self.version >= 3
+            && flag.is_some_and(|flag| flag.content != [0])
+            && self.allows(SIGNS_CERTIFICATES)
+    }
+
+    /// Whether its key may sign a handshake.
+    pub(super) fn may_sign(&self) -> bool {
+        self.allows(SIGNS)
+    }
+
+    /// How many authorities may stand between this one and a peer; none if it sets no limit.
+    pub(super) fn authorities_below_max(&self) -> Option<usize> {
+        let limit = self.basic_constraints()?.find(|part| part.tag == der::INTEGER)?;
+        Some(limit.number().map_or(0, |limit| limit as usize))
+    }
+
+    /// Whether an authority has made it for itself, as it does for a new key.
+    pub(super) fn is_self_issued(&self) -> bool {
+        Name::of(&self.issuer) == Name::of(&self.subject)
+    }
+
+    /// Refuses extensions that might hide a limit: damaged ones, doubled ones, and unknown critical ones.
+    pub(super) fn check_extensions(&self) -> Result<(), String> {
+        let damaged = || "has a damaged extension".to_owned();
+        let (mut all, mut seen) = (self.extensions.clone(), BTreeSet::new());
+        for element in all.by_ref() {
+            let one = Extension::read(&element).filter(|one| seen.insert(one.id));
+            let one = one.ok_or_else(damaged)?;
+            if one.is_critical && !extension::UNDERSTOOD.contains(&one.id) {
+                let id = name::numbers(one.id);
+                return Err(format!("has the unknown critical extension {id:.100}"));
+            }
+        }
+        if all.rest().is_empty() { Ok(()) } else { Err(damaged()) }
     }
 
     /// The purposes that the certificate is limited to; none if it has no such limit.
     pub(super) fn purposes(&self) -> Option<Vec<&'a [u8]>> {
-        let value = self.extension(EXTENDED_KEY_USAGE)?;
+        let value = self.extension(extension::EXTENDED_KEY_USAGE)?;
         let list = Reader::new(value).read(der::SEQUENCE);
         Some(
             list.into_iter()
@@ -144,7 +208,7 @@ impl<'a> Certificate<'a> {
     /// The names beside the subject.
     pub(super) fn alternative_names(&self) -> impl Iterator<Item = AlternativeName<'a>> {
         let list = self
-            .extension(ALTERNATIVE_NAMES)
+            .extension(extension::ALTERNATIVE_NAMES)
             .and_then(|value| Reader::new(value).read(der::SEQUENCE));
         list.into_iter().flat_map(|list| list.inside()).map(AlternativeName)
     }
@@ -157,18 +221,18 @@ impl<'a> Certificate<'a> {
 
 /// A name beside the subject.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct AlternativeName<'a>(Element<'a>);
+pub(super) struct AlternativeName<'a>(pub(super) Element<'a>);
 
 impl<'a> AlternativeName<'a> {
     pub(super) fn dns(&self) -> Option<&'a str> {
-        (self.0.tag == 0x82)
+        (self.0.tag == DNS)
             .then_some(self.0.content)
             .and_then(|name| std::str::from_utf8(name).ok())
     }
 
     /// The four or sixteen bytes of an address.
     pub(super) fn ip(&self) -> Option<&'a [u8]> {
-        (self.0.tag == 0x87).then_some(self.0.content)
+        (self.0.tag == IP).then_some(self.0.content)
     }
 }
 
@@ -185,9 +249,9 @@ impl std::fmt::Display for AlternativeName<'_> {
             write!(f, "IP:{}", std::net::Ipv6Addr::from(address))
         } else {
             let kind = match self.0.tag {
-                0x81 => "email",
-                0x82 => "DNS",
-                0x86 => "URI",
+                EMAIL => "email",
+                DNS => "DNS",
+                URI => "URI",
                 _ => "other",
             };
             write!(f, "{kind}:{}", content.escape_ascii())

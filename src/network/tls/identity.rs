@@ -10,14 +10,16 @@ use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::{CertifiedKey, SigningKey};
 
 use super::certificate::Certificate;
-use super::name::{self, numbers};
+use super::curves::P521Key;
+use super::name::{self, Name, numbers};
 use super::store::KeyEntry;
-use crate::der::{self, Reader};
+use crate::der::{self, Element, Reader};
 
 const RSA: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 1];
 const ELLIPTIC_CURVE: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 2, 1];
 const P256: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 3, 1, 7];
 const P384: &[u8] = &[0x2b, 0x81, 4, 0, 34];
+const P521: &[u8] = &[0x2b, 0x81, 4, 0, 35];
 
 /// The certificates that this side may show. A peer sees the first whose key it can check.
 #[derive(Debug)]
@@ -120,12 +122,13 @@ impl ResolvesClientCert for Identities {
         authorities: &[&[u8]],
         schemes: &[SignatureScheme],
     ) -> Option<Arc<CertifiedKey>> {
-        let is_known = |name: &[u8]| authorities.is_empty() || authorities.contains(&name);
+        let known = authorities.iter().filter_map(|name| Reader::new(name).next());
+        let known: Vec<Name> = known.map(|name| Name::of(&name)).collect();
+        let is_known =
+            |name: &Element<'_>| authorities.is_empty() || known.contains(&Name::of(name));
         let fits = |key: &&Arc<CertifiedKey>| {
             let mut chain = key.cert.iter().filter_map(|bytes| Certificate::read(bytes));
-            chain.any(|certificate| {
-                is_known(certificate.issuer.whole) || is_known(certificate.subject.whole)
-            })
+            chain.any(|certificate| is_known(&certificate.issuer) || is_known(&certificate.subject))
         };
         self.choose(schemes).find(fits).cloned()
     }
@@ -141,14 +144,13 @@ fn certified(entry: KeyEntry) -> Result<CertifiedKey, String> {
     let (at, key) = own_certificate(&entry.key, &pool)?;
     let mut chain = vec![pool.remove(at)];
     while let Some(last) = chain.last().and_then(|last| Certificate::read(last)) {
+        let issuer = Name::of(&last.issuer);
         let is_issuer = |bytes: &CertificateDer<'_>| {
-            Certificate::read(bytes).is_some_and(|one| one.subject.whole == last.issuer.whole)
+            Certificate::read(bytes).is_some_and(|one| Name::of(&one.subject) == issuer)
         };
-        let Some(at) =
-            pool.iter().position(is_issuer).filter(|_| last.subject.whole != last.issuer.whole)
-        else {
-            break;
-        };
+        // An authority's new key is signed by its old one, under the same name.
+        let is_root = last.is_self_issued() && last.signed.is_by(last.public_key.whole);
+        let Some(at) = pool.iter().position(is_issuer).filter(|_| !is_root) else { break };
         chain.push(pool.remove(at));
     }
     Ok(CertifiedKey::new(chain, key))
@@ -163,7 +165,8 @@ fn own_certificate(
     let is_own = |key: &dyn SigningKey, certificate: &Certificate<'_>| {
         key.public_key().is_none_or(|public| public.as_ref() == certificate.public_key.whole)
     };
-    if let Ok(key) = any_supported_type(key) {
+    let p521 = || P521Key::read(key).map(|key| Arc::new(key) as Arc<dyn SigningKey>);
+    if let Some(key) = any_supported_type(key).ok().or_else(p521) {
         for (at, bytes) in certificates.iter().enumerate() {
             if is_own(&*key, &read(bytes)?) {
                 return Ok((at, key));
@@ -209,7 +212,7 @@ fn completed(key: &PrivateKeyDer<'_>, certificate: &Certificate<'_>) -> Option<V
 /// Why a key cannot be used, as far as its certificate tells.
 fn unusable(key: &PrivateKeyDer<'_>, certificate: Option<Certificate<'_>>) -> String {
     const SUPPORTED: &str =
-        "supported are RSA with 2048 to 4096 bits, the curves P-256 and P-384, and Ed25519";
+        "supported are RSA with 2048 to 4096 bits, the curves P-256, P-384 and P-521, and Ed25519";
     let kind = certificate.and_then(|certificate| {
         let mut parts = certificate.public_key.inside();
         let mut algorithm = parts.read(der::SEQUENCE)?.inside();
@@ -221,7 +224,7 @@ fn unusable(key: &PrivateKeyDer<'_>, certificate: Option<Certificate<'_>>) -> St
                 format!("an RSA key of {} bits", der::significant(modulus.content).len() * 8)
             }
             ELLIPTIC_CURVE => match algorithm.read(der::OBJECT_ID)?.content {
-                P256 | P384 => return None,
+                P256 | P384 | P521 => return None,
                 curve => format!("a key for the elliptic curve {}", numbers(curve)),
             },
             id => format!("a key of the kind {}", numbers(id)),

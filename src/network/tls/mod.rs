@@ -1,8 +1,8 @@
 //! TLS: certificates, keys and settings. It has no sockets: [`Server`] and [`Client`] make the configurations that
 //! rustls works with, by Kafka's `ssl.…` settings, and check the certificates of peers as Java would.
 //!
-//! Read in this order: `server` and `client`, then `trust` (whose certificate is accepted) and `identity` (which one is
-//! shown), then `store` with the formats below it: `pem`, `pkcs12`, `jks`.
+//! Read in this order: `server` and `client`, then `trust` and `path` (whose certificate is accepted) and `identity`
+//! (which one is shown), then `store` with the formats below it: `pem`, `pkcs12`, `jks`.
 //!
 //! Invariants:
 //! * No error, log line or `Debug` text has a secret.
@@ -12,13 +12,17 @@
 mod cause;
 mod certificate;
 mod client;
+mod constraints;
+mod curves;
 mod host;
 mod identity;
 mod jks;
 mod name;
 mod password;
+mod path;
 mod pem;
 mod pkcs12;
+mod policies;
 mod revocation;
 mod rules;
 mod server;
@@ -35,6 +39,7 @@ mod tests;
 
 pub use cause::{Cause, cause, explain};
 pub use client::Client;
+pub use curves::is_es512_signature;
 pub use server::{Ending, Server};
 
 /// The private key in a PEM text, decrypted by `password` if it is encrypted.

@@ -6,6 +6,7 @@ use std::fmt::Write;
 use crate::der::{self, Element};
 
 const COMMON_NAME: &[u8] = &[0x55, 4, 3];
+const MAIL_ADDRESS: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 9, 1];
 
 /// The attributes that have a short name (RFC 2253). Others appear as numbers, with their bytes.
 const SHORT_NAMES: [(&[u8], &str); 9] = [
@@ -22,6 +23,37 @@ const SHORT_NAMES: [(&[u8], &str); 9] = [
 
 /// The letters of a name that a message has.
 const SHOWN_MAX: usize = 200;
+
+/// A name in the form in which names are compared. As in Java, capitals, further spaces and the kind of string make no
+/// difference: an authority's name is often written otherwise in the certificates that it signs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Name(Vec<Vec<Vec<u8>>>);
+
+impl Name {
+    pub(super) fn of(name: &Element<'_>) -> Self {
+        let parts = name.inside().map(|part| {
+            let compared = |one: Element<'_>| folded(&one).unwrap_or_else(|| one.whole.to_vec());
+            let mut attributes: Vec<_> = part.inside().map(compared).collect();
+            attributes.sort();
+            attributes
+        });
+        Self(parts.collect())
+    }
+
+    /// Whether it is `other`, or has further parts.
+    pub(super) fn is_below(&self, other: &Self) -> bool {
+        self.0.starts_with(&other.0)
+    }
+}
+
+/// The kind of an attribute and its text in lower case, with single spaces; none if it has no text.
+fn folded(attribute: &Element<'_>) -> Option<Vec<u8>> {
+    let mut parts = attribute.inside();
+    let kind = parts.read(der::OBJECT_ID)?;
+    let value = parts.next().filter(|value| is_text(value.tag))?;
+    let words: Vec<_> = std::str::from_utf8(value.content).ok()?.split_whitespace().collect();
+    Some([kind.whole, words.join(" ").to_lowercase().as_bytes()].concat())
+}
 
 /// The name as Java writes it; none where the bytes are not a name.
 pub(super) fn java_text(name: &Element<'_>) -> Option<String> {
@@ -114,14 +146,22 @@ fn escaped(text: &str) -> String {
     out
 }
 
+/// The values of the attributes of one kind.
+fn values<'a>(name: &Element<'a>, kind: &'static [u8]) -> impl Iterator<Item = Element<'a>> {
+    name.inside().flat_map(|part| part.inside()).filter_map(move |attribute| {
+        let mut parts = attribute.inside();
+        (parts.read(der::OBJECT_ID)?.content == kind).then(|| parts.next())?
+    })
+}
+
+/// The mail addresses within a subject.
+pub(super) fn mail_addresses<'a>(name: &Element<'a>) -> impl Iterator<Item = &'a [u8]> {
+    values(name, MAIL_ADDRESS).map(|value| value.content)
+}
+
 /// The subject's last common name, which stood for the host before certificates had names of hosts.
 pub(super) fn common_name(name: &Element<'_>) -> Option<String> {
-    let attributes = name.inside().flat_map(|part| part.inside());
-    let values = attributes.filter_map(|attribute| {
-        let mut parts = attribute.inside();
-        (parts.read(der::OBJECT_ID)?.content == COMMON_NAME).then(|| parts.next())?
-    });
-    let value = values.last()?;
+    let value = values(name, COMMON_NAME).last()?;
     match value.tag {
         der::BMP_STRING => {
             let (units, _) = value.content.as_chunks::<2>();

@@ -6,7 +6,8 @@
 use std::collections::HashSet;
 use std::sync::OnceLock;
 
-use super::certificate::Signed;
+use super::certificate::{Certificate, Signed};
+use super::name::Name;
 use super::pem;
 use super::settings::{Files, Settings};
 use crate::der::{self, Element, Reader, significant, time};
@@ -26,7 +27,7 @@ struct List {
     path: String,
     /// The DER of the whole list.
     bytes: Vec<u8>,
-    issuer: Vec<u8>,
+    issuer: Name,
     serials: HashSet<Vec<u8>>,
     /// The key that has signed it, as soon as that is known: a large list takes long to check.
     signer: OnceLock<Vec<u8>>,
@@ -64,11 +65,10 @@ impl Revocations {
     }
 
     /// Refuses a list that none of the authorities with its name has signed. `keys` gives the keys of those that are
-    /// known, by the content of their name.
-    pub(super) fn check(&self, keys: impl Fn(&[u8]) -> Vec<Vec<u8>>) -> Result<(), String> {
+    /// known, by their name.
+    pub(super) fn check(&self, keys: impl Fn(&Name) -> Vec<Vec<u8>>) -> Result<(), String> {
         for list in &self.0 {
-            let name = Reader::new(&list.issuer).next().map_or(&[][..], |name| name.content);
-            let keys = keys(name);
+            let keys = keys(&list.issuer);
             if !keys.is_empty() && !keys.iter().any(|key| list.is_by(key)) {
                 return Err(format!(
                     "{KEY}={}: the list is not signed by the authority that it names",
@@ -79,12 +79,12 @@ impl Revocations {
         Ok(())
     }
 
-    /// Whether an authority, known by its name and key, has revoked the certificate with this number.
-    pub(super) fn has(&self, issuer: &[u8], key: &[u8], serial: &[u8]) -> bool {
-        let serial = significant(serial);
-        self.0
-            .iter()
-            .any(|list| list.issuer == issuer && list.serials.contains(serial) && list.is_by(key))
+    /// Whether an authority has revoked the certificate with this number.
+    pub(super) fn has(&self, issuer: &Certificate<'_>, serial: &[u8]) -> bool {
+        let mut lists = self.0.iter().filter(|list| list.serials.contains(significant(serial)));
+        lists.any(|list| {
+            list.issuer == Name::of(&issuer.subject) && list.is_by(issuer.public_key.whole)
+        })
     }
 }
 
@@ -99,7 +99,7 @@ impl List {
             );
         }
         let Parsed { issuer, serials, next, .. } = parsed;
-        let (path, issuer) = (path.to_owned(), issuer.to_vec());
+        let (path, issuer) = (path.to_owned(), Name::of(&issuer));
         Ok((Self { path, bytes, issuer, serials, signer: OnceLock::new() }, next))
     }
 
@@ -118,7 +118,7 @@ impl List {
 }
 
 struct Parsed<'a> {
-    issuer: &'a [u8],
+    issuer: Element<'a>,
     serials: HashSet<Vec<u8>>,
     next: Option<i64>,
     is_partial: bool,
@@ -129,7 +129,7 @@ impl<'a> Parsed<'a> {
         let mut parts = Signed::read(bytes)?.body.inside();
         parts.read(der::INTEGER);
         parts.read(der::SEQUENCE)?;
-        let issuer = parts.read(der::SEQUENCE)?.whole;
+        let issuer = parts.read(der::SEQUENCE)?;
         time::read(&parts.next()?)?;
         let is_time =
             |element: &Element<'_>| matches!(element.tag, der::UTC_TIME | der::GENERALIZED_TIME);

@@ -1,53 +1,33 @@
-//! Whether a peer's certificate is trusted.
+//! Whether a peer's certificate is trusted: the search for a path from the trust store to it. `path` checks each path.
 //!
-//! webpki finds and checks the way from a certificate to an authority. Java accepts more, and people rely on it:
+//! The rules are Java's, because the authorities of companies are made for them. webpki, which is made for browsers,
+//! refuses policies, limits to names of a directory, old certificates and more.
 //!
 //! * A certificate that is itself in the trust store is accepted as it is, whatever its dates say.
-//! * Old certificates (before version 3), and those that are marked as authorities, are accepted if an authority of the
-//!   trust store has signed them itself. webpki takes neither for the certificate of a host or a client.
+//! * A certificate in the trust store vouches for others only if it is an authority. Else every client with a
+//!   certificate of its own there could make certificates for other names.
 //!
-//! As in Java, a certificate in the trust store vouches for others only if it is an authority. Else every client with a
-//! certificate of its own there could make certificates for other names.
+//! The search begins at the trust store, so no signature is ever checked by a key that a stranger has made.
 
-use rustls::pki_types::{CertificateDer, TrustAnchor, UnixTime};
-use webpki::{
-    EndEntityCert, KeyPurposeId, KeyPurposeIdIter, KeyUsage, RequiredEkuNotFoundContext,
-    VerifiedPath, anchor_from_trusted_cert, spki_for_anchor,
-};
+use rustls::pki_types::{CertificateDer, UnixTime};
 
 use super::cause::{Cause, Refusal};
 use super::certificate::Certificate;
-use super::name;
+use super::name::{self, Name};
+use super::path::{self, Peer};
 use super::revocation::Revocations;
-use super::signature::ALGORITHMS;
-use crate::der::time;
 
-/// The purposes that a certificate may be limited to.
-const FOR_SERVERS: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 1];
-const FOR_CLIENTS: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 2];
-const FOR_ANYTHING: &[u8] = &[0x55, 0x1d, 37, 0];
-
-/// The side whose certificate is checked.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Peer {
-    Server,
-    Client,
-}
-
-impl Peer {
-    /// Whether certificates with this purpose are for the peer.
-    fn may_have(self, purpose: &[u8]) -> bool {
-        purpose == FOR_ANYTHING
-            || purpose == if self == Self::Server { FOR_SERVERS } else { FOR_CLIENTS }
-    }
-}
+/// Further certificates of a peer are not looked at. Java takes no more either.
+const SENT_MAX: usize = 10;
+/// The signatures that are checked for one peer. Only authorities with equal names make it more than a few.
+const SIGNATURES_MAX: usize = 100;
 
 /// A trust store with the revocation lists beside it.
 #[derive(Debug)]
 pub(super) struct Trust {
     certificates: Vec<CertificateDer<'static>>,
-    /// Those of the certificates that may vouch for others.
-    authorities: Vec<TrustAnchor<'static>>,
+    /// The subjects of those that may vouch for others, with their places among the certificates.
+    authorities: Vec<(Name, usize)>,
     revocations: Revocations,
 }
 
@@ -56,20 +36,19 @@ impl Trust {
         certificates: Vec<CertificateDer<'static>>,
         revocations: Revocations,
     ) -> Self {
-        let is_authority = |bytes: &&CertificateDer<'_>| {
-            Certificate::read(bytes).is_some_and(|one| one.is_authority())
-        };
-        let authorities = certificates.iter().filter(is_authority);
-        let authorities =
-            authorities.filter_map(|bytes| Some(anchor_from_trusted_cert(bytes).ok()?.to_owned()));
+        let authorities = certificates.iter().enumerate().filter_map(|(at, bytes)| {
+            let certificate = Certificate::read(bytes)?;
+            // Before version 3 nothing in a certificate could say what it is.
+            let may_vouch = certificate.version < 3 || certificate.is_authority();
+            may_vouch.then(|| (Name::of(&certificate.subject), at))
+        });
         Self { authorities: authorities.collect(), certificates, revocations }
     }
 
     /// Refuses a revocation list that an authority in the store should have signed, but has not: it would not count.
     pub(super) fn check_lists(&self) -> Result<(), String> {
-        let keys = |issuer: &[u8]| {
-            let named = self.authorities.iter().filter(|one| one.subject.as_ref() == issuer);
-            named.map(|one| spki_for_anchor(one).to_vec()).collect::<Vec<_>>()
+        let keys = |issuer: &Name| {
+            self.named(issuer).map(|one| one.public_key.whole.to_vec()).collect::<Vec<_>>()
         };
         self.revocations.check(keys)
     }
@@ -77,6 +56,12 @@ impl Trust {
     /// The certificates of the store.
     pub(super) fn certificates(&self) -> &[CertificateDer<'static>] {
         &self.certificates
+    }
+
+    /// The authorities of the store with this subject.
+    fn named(&self, name: &Name) -> impl Iterator<Item = Certificate<'_>> {
+        let named = self.authorities.iter().filter(move |(subject, _)| subject == name);
+        named.filter_map(|(_, at)| Certificate::read(&self.certificates[*at]))
     }
 
     /// Checks the certificate of a peer, which may have sent `others` to lead to an authority.
@@ -90,170 +75,108 @@ impl Trust {
         let damaged = || Refusal::new(Cause::BadCertificate, "the peer's certificate is damaged");
         let certificate = Certificate::read(own).ok_or_else(damaged)?;
         if self.certificates.contains(own) {
-            return self.check_revocation(&certificate, None);
+            let issuer = Name::of(&certificate.issuer);
+            return self.named(&issuer).try_for_each(|by| self.check_revocation(&certificate, &by));
         }
-        if certificate.version < 3 {
-            return self.check_directly_signed(peer, &certificate, now);
+        let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
+        path::check_own(peer, &certificate, now)?;
+        let others = others.iter().take(SENT_MAX).filter_map(|bytes| Certificate::read(bytes));
+        let sent: Vec<_> = std::iter::once(certificate.clone())
+            .chain(others)
+            .map(|one| (Name::of(&one.issuer), one))
+            .collect();
+        let mut search =
+            Search { trust: self, peer, now, sent: &sent, signatures: 0, refusal: None };
+        let is_issuer = |subject: &Name| sent.iter().any(|(issuer, _)| issuer == subject);
+        let issuers = self.authorities.iter().filter(|(subject, _)| is_issuer(subject));
+        let mut issuers = issuers.filter_map(|(_, at)| Certificate::read(&self.certificates[*at]));
+        if issuers.any(|authority| search.leads_to_peer(&[authority])) {
+            return Ok(());
         }
-        let parsed = EndEntityCert::try_from(own).map_err(|error| refusal(&certificate, &error))?;
-        let purpose = Purpose(peer);
-        match parsed.verify_for_usage(
-            ALGORITHMS.all,
-            &self.authorities,
-            others,
-            now,
-            purpose,
-            None,
-            None,
-        ) {
-            Ok(path) => self.check_path(&certificate, &path),
-            Err(webpki::Error::CaUsedAsEndEntity) => {
-                self.check_directly_signed(peer, &certificate, now)
-            }
-            Err(error) => Err(refusal(&certificate, &error)),
-        }
+        Err(search.refusal.unwrap_or_else(|| {
+            let (subject, issuer) = (certificate.subject_text(), name::shown(&certificate.issuer));
+            let text = format!(
+                "the certificate of {subject} is signed by {issuer}, which is not in the trust store"
+            );
+            Refusal::new(Cause::UnknownAuthority, text)
+        }))
     }
 
-    /// Looks for each certificate of a path in the list of the next one.
-    fn check_path(&self, own: &Certificate<'_>, path: &VerifiedPath<'_>) -> Result<(), Refusal> {
-        let between: Vec<CertificateDer<'_>> =
-            path.intermediate_certificates().map(|one| one.der()).collect();
-        let between: Vec<Certificate<'_>> =
-            between.iter().filter_map(|bytes| Certificate::read(bytes)).collect();
-        let anchor = spki_for_anchor(path.anchor());
-        let keys = between.iter().map(|one| one.public_key.whole).chain([anchor.as_ref()]);
-        for (certificate, key) in std::iter::once(own).chain(&between).zip(keys) {
-            self.check_revocation(certificate, Some(key))?;
-        }
-        Ok(())
-    }
-
-    /// Without the issuer's key, every authority in the store with the issuer's name is asked.
     fn check_revocation(
         &self,
         certificate: &Certificate<'_>,
-        key: Option<&[u8]>,
+        issuer: &Certificate<'_>,
     ) -> Result<(), Refusal> {
-        let issuer = certificate.issuer;
-        let has = |key: &[u8]| self.revocations.has(issuer.whole, key, certificate.serial);
-        let is_revoked = match key {
-            Some(key) => has(key),
-            None => {
-                let mut issuers =
-                    self.authorities.iter().filter(|one| one.subject.as_ref() == issuer.content);
-                issuers.any(|one| has(spki_for_anchor(one).as_ref()))
-            }
-        };
-        if !is_revoked {
+        if !self.revocations.has(issuer, certificate.serial) {
             return Ok(());
         }
         let subject = certificate.subject_text();
         Err(Refusal::new(Cause::Revoked, format!("the certificate of {subject} is revoked")))
     }
-
-    /// Checks a certificate that webpki does not read: an authority in the store must have signed it itself.
-    fn check_directly_signed(
-        &self,
-        peer: Peer,
-        certificate: &Certificate<'_>,
-        now: UnixTime,
-    ) -> Result<(), Refusal> {
-        let subject = certificate.subject_text();
-        let issuer = self.authorities.iter().find(|authority| {
-            authority.subject.as_ref() == certificate.issuer.content
-                && authority.name_constraints.is_none()
-                && certificate.signed.is_by(spki_for_anchor(authority).as_ref())
-        });
-        let Some(issuer) = issuer else {
-            let text = format!(
-                "no authority in the trust store has signed the certificate of {subject} itself"
-            );
-            return Err(Refusal::new(Cause::UnknownAuthority, text));
-        };
-        let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
-        if now > certificate.not_after {
-            return Err(expired(&subject, certificate.not_after));
-        }
-        if now < certificate.not_before {
-            return Err(not_yet_valid(&subject, certificate.not_before));
-        }
-        let purposes = certificate.purposes();
-        if !certificate.is_understood()
-            || purposes
-                .is_some_and(|purposes| !purposes.iter().any(|purpose| peer.may_have(purpose)))
-        {
-            let text = format!("the certificate of {subject} is for another purpose");
-            return Err(Refusal::new(Cause::BadCertificate, text));
-        }
-        self.check_revocation(certificate, Some(spki_for_anchor(issuer).as_ref()))
-    }
 }
 
-fn expired(subject: &str, time: i64) -> Refusal {
-    Refusal::new(
-        Cause::Expired,
-        format!("the certificate of {subject} has expired on {}", time::show(time)),
-    )
+/// The search for a valid path to one peer.
+struct Search<'a> {
+    trust: &'a Trust,
+    peer: Peer,
+    now: i64,
+    /// The peer's certificates with their issuers, its own first.
+    sent: &'a [(Name, Certificate<'a>)],
+    /// How many were checked.
+    signatures: usize,
+    /// The fault of the last whole path, or else the first wrong signature.
+    refusal: Option<Refusal>,
 }
 
-fn not_yet_valid(subject: &str, time: i64) -> Refusal {
-    Refusal::new(
-        Cause::NotYetValid,
-        format!("the certificate of {subject} is valid from {} on", time::show(time)),
-    )
-}
-
-/// The words for an error of webpki.
-fn refusal(certificate: &Certificate<'_>, error: &webpki::Error) -> Refusal {
-    use webpki::Error as E;
-    let subject = certificate.subject_text();
-    let seconds = |time: &UnixTime| i64::try_from(time.as_secs()).unwrap_or(i64::MAX);
-    match error {
-        // The certificate of an authority in between may be the one.
-        E::CertExpired { not_after, .. } => expired(&subject, seconds(not_after)),
-        E::CertNotValidYet { not_before, .. } => not_yet_valid(&subject, seconds(not_before)),
-        E::UnknownIssuer => {
-            let issuer = name::shown(&certificate.issuer);
-            let text = format!(
-                "the certificate of {subject} is signed by {issuer}, which is not in the trust store"
-            );
-            Refusal::new(Cause::UnknownAuthority, text)
-        }
-        E::RequiredEkuNotFoundContext(_) => Refusal::new(
-            Cause::BadCertificate,
-            format!("the certificate of {subject} is for another purpose"),
-        ),
-        _ => Refusal::new(
-            Cause::BadCertificate,
-            format!("the certificate of {subject} is not valid: {error}"),
-        ),
-    }
-}
-
-/// The purposes that are enough for a peer. webpki alone would not accept certificates for any purpose.
-struct Purpose(Peer);
-
-impl webpki::ExtendedKeyUsageValidator for Purpose {
-    fn validate(&self, purposes: KeyPurposeIdIter<'_, '_>) -> Result<(), webpki::Error> {
-        let (oid, required) = match self.0 {
-            Peer::Server => (FOR_SERVERS, KeyUsage::server_auth()),
-            Peer::Client => (FOR_CLIENTS, KeyUsage::client_auth()),
-        };
-        let known = [KeyPurposeId::new(FOR_ANYTHING), KeyPurposeId::new(oid)];
-        let mut present = Vec::new();
-        for purpose in purposes {
-            let purpose = purpose?;
-            if known.contains(&purpose) {
-                return Ok(());
+impl<'a> Search<'a> {
+    /// Whether a valid path begins with these certificates, each of which has signed the next.
+    fn leads_to_peer(&mut self, begun: &[Certificate<'a>]) -> bool {
+        let Some(last) = begun.last() else { return false };
+        let subject = Name::of(&last.subject);
+        let sent = self.sent;
+        for (at, (issuer, next)) in sent.iter().enumerate() {
+            let is_own = at == 0;
+            let is_again = |one: &Certificate<'_>| {
+                (one.subject.whole, one.public_key.whole)
+                    == (next.subject.whole, next.public_key.whole)
+            };
+            // The key of a certificate that is no authority may be anybody's: it checks nothing.
+            let is_useless = !is_own && (!next.is_authority() || begun.iter().any(is_again));
+            if *issuer != subject || is_useless || !self.has_signed(last, next) {
+                continue;
             }
-            present.push(purpose.to_decoded_oid());
+            let path = [begun, std::slice::from_ref(next)].concat();
+            let is_found = if is_own { self.is_valid(&path) } else { self.leads_to_peer(&path) };
+            if is_found {
+                return true;
+            }
         }
-        if present.is_empty() {
-            return Ok(());
+        false
+    }
+
+    fn has_signed(&mut self, issuer: &Certificate<'_>, certificate: &Certificate<'_>) -> bool {
+        self.signatures += 1;
+        if self.signatures > SIGNATURES_MAX {
+            return false;
         }
-        Err(webpki::Error::RequiredEkuNotFoundContext(RequiredEkuNotFoundContext {
-            required,
-            present,
-        }))
+        let has_signed = certificate.signed.is_by(issuer.public_key.whole);
+        if !has_signed && self.refusal.is_none() {
+            let text = format!(
+                "the certificate of {} is not signed by the trusted key of {}, or by means that are not safe, such as \
+                 SHA-1 or RSA with less than 2048 bits",
+                certificate.subject_text(),
+                issuer.subject_text()
+            );
+            self.refusal = Some(Refusal::new(Cause::BadCertificate, text));
+        }
+        has_signed
+    }
+
+    fn is_valid(&mut self, path: &[Certificate<'_>]) -> bool {
+        let checked = path::check(self.peer, path, self.now).and_then(|()| {
+            path.windows(2).try_for_each(|pair| self.trust.check_revocation(&pair[1], &pair[0]))
+        });
+        self.refusal = checked.err();
+        self.refusal.is_none()
     }
 }

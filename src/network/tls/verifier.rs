@@ -7,13 +7,13 @@ use rustls::crypto::verify_tls13_signature_with_raw_key;
 use rustls::pki_types::{CertificateDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, SignatureScheme};
-use webpki::RawPublicKeyEntity;
 
 use super::cause::{Cause, Refusal};
 use super::certificate::Certificate;
 use super::host;
-use super::signature::ALGORITHMS;
-use super::trust::{Peer, Trust};
+use super::path::Peer;
+use super::signature::{ALGORITHMS, is_valid};
+use super::trust::Trust;
 
 /// A longer list of authorities would not fit into the server's message. Clients then show any certificate.
 const HINT_BYTES_MAX: usize = 60_000;
@@ -153,14 +153,11 @@ fn check_tls12(
     let key = key(certificate)?;
     let wrong =
         || Refusal::new(Cause::BadCertificate, "the peer does not have the key of its certificate");
-    let key = RawPublicKeyEntity::try_from(&key).map_err(|_| wrong())?;
     // A scheme of version 1.2 leaves the curve open, so there are several algorithms for it.
     let mut algorithms =
         ALGORITHMS.mapping.iter().filter(|(scheme, _)| *scheme == signature.scheme);
-    let is_valid = algorithms.any(|(_, algorithms)| {
-        algorithms
-            .iter()
-            .any(|one| key.verify_signature(*one, message, signature.signature()).is_ok())
+    let has_key = algorithms.any(|(_, algorithms)| {
+        algorithms.iter().any(|one| is_valid(*one, &key, message, signature.signature()))
     });
-    if is_valid { Ok(HandshakeSignatureValid::assertion()) } else { Err(wrong().into()) }
+    if has_key { Ok(HandshakeSignatureValid::assertion()) } else { Err(wrong().into()) }
 }

@@ -66,6 +66,13 @@ impl<'a> Element<'a> {
         Reader(self.content)
     }
 
+    /// The same as a list; none if one is damaged, which a reader would take for the end.
+    pub fn parts(&self) -> Option<Vec<Self>> {
+        let mut reader = self.inside();
+        let parts = reader.by_ref().collect();
+        reader.rest().is_empty().then_some(parts)
+    }
+
     /// A small number that is not negative.
     pub fn number(&self) -> Option<u32> {
         let digits = significant(self.content);

@@ -76,7 +76,10 @@ fn certificates_that_only_java_accepts() {
                 Cause::HostName
             );
             let elsewhere = client("", &[("ssl.truststore.location", &file("elsewhere.pem"))]);
-            assert_eq!(refused(&server, &elsewhere, host, "no authority"), Cause::UnknownAuthority);
+            assert_eq!(
+                refused(&server, &elsewhere, host, "not in the trust store"),
+                Cause::UnknownAuthority
+            );
         }
         let late = client_at("", &[], Clock::manual(now() + 40_000 * DAY))
             .expect("the settings are valid");

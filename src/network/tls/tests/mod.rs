@@ -11,6 +11,7 @@ use crate::clock::Clock;
 use crate::der::Reader;
 use crate::types::Millis;
 
+mod authorities;
 mod checks;
 mod settings;
 mod stores;

@@ -4,9 +4,10 @@ use std::fs;
 
 use super::*;
 use crate::der::{self, Element};
+use crate::tls::path::Peer;
 use crate::tls::revocation::Revocations;
 use crate::tls::store::Keys;
-use crate::tls::trust::{Peer, Trust};
+use crate::tls::trust::Trust;
 use crate::tls::{jks, pkcs12};
 
 const P12: &str = "ssl.keystore.type";

@@ -1,0 +1,172 @@
+//! Name constraints (RFC 5280, 4.2.1.10): the names that an authority permits and excludes for all below it.
+//!
+//! A limit concerns the names of its own kind alone. Where a name cannot be compared with it, the name is refused.
+
+use std::net::IpAddr;
+
+use super::certificate::{AlternativeName, Certificate, DIRECTORY, DNS, EMAIL, IP, URI, extension};
+use super::name::{self, Name};
+use crate::der::{self, Element, Reader};
+
+/// Comparisons of a name with a limit, for one authority and one certificate.
+const COMPARISONS_MAX: usize = 100_000;
+
+/// Checks the names of `certificate` against the limits of `authority`. `is_host`: the common name stands for a host,
+/// unless there are alternative names of its kind.
+pub(super) fn check(
+    authority: &Certificate<'_>,
+    certificate: &Certificate<'_>,
+    is_host: bool,
+) -> Result<(), String> {
+    let Some(value) = authority.extension(extension::NAME_CONSTRAINTS) else { return Ok(()) };
+    let [permitted, excluded] = read(value).ok_or("they cannot be read")?;
+    let names = names(certificate, is_host);
+    if names.len().saturating_mul(permitted.len() + excluded.len()) > COMPARISONS_MAX {
+        return Err("there are too many names".to_owned());
+    }
+    for (tag, content) in &names {
+        let name = Element { tag: *tag, content, whole: content };
+        let of_its_kind = |limit: &&Element<'_>| limit.tag == name.tag;
+        let mut permitted = permitted.iter().filter(of_its_kind).peekable();
+        let is_permitted = permitted.peek().is_none()
+            || permitted.any(|limit| is_within(&name, limit.content, false) == Some(true));
+        let mut excluded = excluded.iter().filter(of_its_kind);
+        if !is_permitted
+            || excluded.any(|limit| is_within(&name, limit.content, true) != Some(false))
+        {
+            return Err(match name.inside().next().filter(|_| name.tag == DIRECTORY) {
+                Some(directory) => format!("it has the name {}", name::shown(&directory)),
+                None => format!("it has the name {:.200}", AlternativeName(name).to_string()),
+            });
+        }
+    }
+    Ok(())
+}
+
+/// The permitted names and the excluded ones; none if any part is not understood.
+fn read(value: &[u8]) -> Option<[Vec<Element<'_>>; 2]> {
+    let mut limits = [Vec::new(), Vec::new()];
+    for list in Reader::new(value).read(der::SEQUENCE)?.parts()? {
+        let at = [der::field(0), der::field(1)].iter().position(|tag| *tag == list.tag)?;
+        for subtree in list.parts()? {
+            // Nobody uses the least and the greatest distance from a name; some write the least, which is 0.
+            match subtree.parts()?[..] {
+                [base] | [base, Element { tag: 0x80, content: [0], .. }] => limits[at].push(base),
+                _ => return None,
+            }
+        }
+    }
+    Some(limits)
+}
+
+/// All names of a certificate: the tag of each one's kind, and its content.
+fn names(certificate: &Certificate<'_>, is_host: bool) -> Vec<(u8, Vec<u8>)> {
+    let subject = &certificate.subject;
+    let alternative = certificate.alternative_names();
+    let mut names: Vec<_> = alternative.map(|name| (name.0.tag, name.0.content.to_vec())).collect();
+    if names.is_empty() {
+        names.extend(name::mail_addresses(subject).map(|address| (EMAIL, address.to_vec())));
+    }
+    let has_hosts = certificate.alternative_names().any(|name| name.dns().is_some());
+    if let Some(common) = name::common_name(subject).filter(|_| is_host) {
+        let is_of_hosts = |byte: u8| byte.is_ascii_alphanumeric() || b"-._*".contains(&byte);
+        match common.parse::<IpAddr>() {
+            Ok(_) if names.iter().any(|(tag, _)| *tag == IP) => {}
+            Ok(IpAddr::V4(address)) => names.push((IP, address.octets().to_vec())),
+            Ok(IpAddr::V6(address)) => names.push((IP, address.octets().to_vec())),
+            Err(_) if has_hosts || !common.bytes().all(is_of_hosts) => {}
+            Err(_) => names.push((DNS, common.into_bytes())),
+        }
+    }
+    if !subject.content.is_empty() {
+        names.push((DIRECTORY, subject.whole.to_vec()));
+    }
+    names
+}
+
+/// Whether a name is within a limit of its kind; none if that cannot be told. `in_part`: it is enough that one of the
+/// hosts is which a wildcard stands for.
+fn is_within(name: &Element<'_>, limit: &[u8], in_part: bool) -> Option<bool> {
+    let text = |bytes: &[u8]| Some(std::str::from_utf8(bytes).ok()?.to_ascii_lowercase());
+    Some(match name.tag {
+        DNS => is_in_domain(&text(name.content)?, &text(limit)?, in_part),
+        EMAIL => {
+            let (address, limit) = (text(name.content)?, text(limit)?);
+            address == limit || is_host(address.rsplit_once('@')?.1, &limit)
+        }
+        URI => is_host(host_of(&text(name.content)?)?, &text(limit)?),
+        IP => {
+            let (network, mask) = limit.split_at(limit.len() / 2);
+            let mut bytes = name.content.iter().zip(network).zip(mask);
+            name.content.len() == network.len()
+                && bytes.all(|((byte, network), mask)| byte & mask == network & mask)
+        }
+        DIRECTORY => {
+            let read = |bytes: &[u8]| Some(Name::of(&Reader::new(bytes).read(der::SEQUENCE)?));
+            read(name.content)?.is_below(&read(limit)?)
+        }
+        _ => return None,
+    })
+}
+
+/// `a.test` has itself and all hosts below it, `.a.test` only those below it, and the empty domain all.
+fn is_in_domain(host: &str, domain: &str, in_part: bool) -> bool {
+    let mut labels = host.trim_end_matches('.').rsplit('.');
+    let mut wanted = domain.rsplit('.').filter(|label| !label.is_empty());
+    let fits = |label: &str, wanted: &str| label == wanted || in_part && label.contains('*');
+    wanted.all(|wanted| labels.next().is_some_and(|label| fits(label, wanted)))
+        && (!domain.starts_with('.') || labels.next().is_some())
+}
+
+/// For mail and URIs `a.test` is one host, and `.a.test` has all hosts below it.
+fn is_host(host: &str, limit: &str) -> bool {
+    let host = host.trim_end_matches('.');
+    if limit.is_empty() || limit.starts_with('.') { host.ends_with(limit) } else { host == limit }
+}
+
+/// The host of `scheme://user@host:port/path`.
+fn host_of(uri: &str) -> Option<&str> {
+    let authority = uri.split_once("://")?.1.split(['/', '?', '#']).next()?;
+    let host = authority.rsplit('@').next()?.split(':').next()?;
+    (!host.is_empty() && !host.contains(['%', '['])).then_some(host)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_of_each_kind_are_compared_with_limits() {
+        let network: &[u8] = &[10, 1, 0, 0, 255, 255, 0, 0];
+        let cases: [(u8, &[u8], &[u8], Option<bool>); 20] = [
+            (DNS, b"A.test", b"a.test", Some(true)),
+            (DNS, b"x.a.test.", b"a.test", Some(true)),
+            (DNS, b"xa.test", b"a.test", Some(false)),
+            (DNS, b"test", b"a.test", Some(false)),
+            (DNS, b"a.test", b".a.test", Some(false)),
+            (DNS, b"x.a.test", b".a.test", Some(true)),
+            (DNS, b"x", b"", Some(true)),
+            (DNS, b"*.test", b"a.test", Some(false)),
+            (EMAIL, b"ann@a.test", b"ann@a.test", Some(true)),
+            (EMAIL, b"ann@a.test", b"a.test", Some(true)),
+            (EMAIL, b"ann@x.a.test", b"a.test", Some(false)),
+            (EMAIL, b"ann@x.a.test", b".a.test", Some(true)),
+            (EMAIL, b"ann", b"a.test", None),
+            (URI, b"spiffe://a.test/ann", b"a.test", Some(true)),
+            (URI, b"https://a.test@b.test:1/a.test", b"a.test", Some(false)),
+            (URI, b"urn:a.test", b"a.test", None),
+            (IP, &[10, 1, 2, 3], network, Some(true)),
+            (IP, &[10, 2, 2, 3], network, Some(false)),
+            (IP, &[10, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1], network, Some(false)),
+            (der::field(0), b"x", b"x", None),
+        ];
+        for (tag, content, limit, expected) in cases {
+            let name = Element { tag, content, whole: content };
+            assert_eq!(is_within(&name, limit, false), expected, "{}", content.escape_ascii());
+        }
+        assert!(
+            is_in_domain("*.test", "a.test", true),
+            "a wildcard may stand for an excluded host"
+        );
+    }
+}

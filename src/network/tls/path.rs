@@ -1,0 +1,86 @@
+//! Checks a path of certificates whose signatures are right (RFC 5280, 6.1): dates, purposes, and the limits that
+//! authorities have set for those below them. `constraints` has the limits of names, and `policies` the policies.
+//!
+//! As in Java, the purposes of an authority limit nobody, and of a certificate in the trust store only the name and the
+//! key count. But its limits of names hold too, which Java ignores.
+
+use super::cause::{Cause, Refusal};
+use super::certificate::Certificate;
+use super::{constraints, policies};
+use crate::der::time;
+
+/// The purposes that a certificate may be limited to.
+const FOR_SERVERS: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 1];
+const FOR_CLIENTS: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 2];
+const FOR_ANYTHING: &[u8] = &[0x55, 0x1d, 37, 0];
+
+/// The side whose certificate is checked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Peer {
+    Server,
+    Client,
+}
+
+/// Checks what the peer's own certificate says of itself.
+pub(super) fn check_own(peer: Peer, own: &Certificate<'_>, now: i64) -> Result<(), Refusal> {
+    check_alone(own, now)?;
+    let wanted = [FOR_ANYTHING, if peer == Peer::Server { FOR_SERVERS } else { FOR_CLIENTS }];
+    if own.purposes().is_some_and(|all| !all.iter().any(|purpose| wanted.contains(purpose))) {
+        return Err(bad(own, "is for another purpose"));
+    }
+    if !own.may_sign() {
+        return Err(bad(own, "is for another purpose: its key usage lacks digitalSignature"));
+    }
+    Ok(())
+}
+
+/// Checks the rest of a path: a certificate of the trust store, authorities, and last the peer's own.
+pub(super) fn check(peer: Peer, path: &[Certificate<'_>], now: i64) -> Result<(), Refusal> {
+    let [_, between @ .., own] = path else {
+        return Err(Refusal::new(Cause::UnknownAuthority, "the peer has no certificate"));
+    };
+    for (at, authority) in between.iter().enumerate() {
+        check_alone(authority, now)?;
+        // An authority that only changes its key is no further step.
+        let below = between[at + 1..].iter().filter(|one| !one.is_self_issued()).count();
+        if authority.authorities_below_max().is_some_and(|max| below > max) {
+            return Err(bad(authority, "does not allow so many authorities below it"));
+        }
+    }
+    for (at, authority) in path[..=between.len()].iter().enumerate() {
+        let refused = |below: &Certificate<'_>, why: String| {
+            bad(below, &format!("is not within the limits of {}: {why}", authority.subject_text()))
+        };
+        for below in between[at..].iter().filter(|one| !one.is_self_issued()) {
+            constraints::check(authority, below, false).map_err(|why| refused(below, why))?;
+        }
+        // Java takes a client's common name for a host too, wherever it heeds the limits.
+        let is_host = peer == Peer::Server || at > 0;
+        constraints::check(authority, own, is_host).map_err(|why| refused(own, why))?;
+    }
+    policies::check(between, own).map_err(|why| bad(own, why))
+}
+
+/// Checks the dates of a certificate, and that all is understood which must be.
+fn check_alone(certificate: &Certificate<'_>, now: i64) -> Result<(), Refusal> {
+    let refused = |cause: Cause, what: String| {
+        Err(Refusal::new(
+            cause,
+            format!("the certificate of {} {what}", certificate.subject_text()),
+        ))
+    };
+    if now > certificate.not_after {
+        let end = time::show(certificate.not_after);
+        return refused(Cause::Expired, format!("has expired on {end}"));
+    }
+    if now < certificate.not_before {
+        let start = time::show(certificate.not_before);
+        return refused(Cause::NotYetValid, format!("is valid from {start} on"));
+    }
+    certificate.check_extensions().map_err(|why| bad(certificate, &why))
+}
+
+fn bad(certificate: &Certificate<'_>, what: &str) -> Refusal {
+    let subject = certificate.subject_text();
+    Refusal::new(Cause::BadCertificate, format!("the certificate of {subject} {what}"))
+}

@@ -1,0 +1,77 @@
+//! Authorities as companies have them: with limits of names and policies, and with other keys. `stores/make-paths` has
+//! the cases.
+
+use std::time::Duration;
+
+use rustls::pki_types::UnixTime;
+
+use super::*;
+use crate::tls::path::Peer;
+use crate::tls::revocation::Revocations;
+use crate::tls::trust::Trust;
+
+/// The title of each case with the words of its refusal, and its certificates.
+fn cases() -> impl Iterator<Item = (&'static str, Vec<CertificateDer<'static>>)> {
+    include_str!("stores/paths.txt").split("# ").skip(1).map(|case| {
+        let (title, text) = case.split_once('\n').expect("a case has a title");
+        (title, pem::certificates(text).expect("a case has certificates"))
+    })
+}
+
+/// Checks the first certificate an hour after it was made. The last one is trusted.
+fn check(path: &[CertificateDer<'static>]) -> Result<(), String> {
+    let [own, others @ .., trusted] = path else { panic!("a path has two ends") };
+    let made = Certificate::read(own).map_or(0, |own| own.not_before.unsigned_abs());
+    let now = UnixTime::since_unix_epoch(Duration::from_secs(made + 3600));
+    let trust = Trust::new(vec![trusted.clone()], Revocations::default());
+    trust.check(Peer::Client, own, others, now).map_err(|refusal| refusal.text)
+}
+
+#[test]
+fn limits_of_authorities_hold_and_keep_out_nobody_else() {
+    assert!(cases().count() > 30, "the cases are not read");
+    for (title, path) in cases() {
+        match (title.split_once(" ! "), check(&path)) {
+            (None, checked) => assert_eq!(checked, Ok(()), "{title}"),
+            (Some((_, words)), Err(text)) => assert!(text.contains(words), "{title}: {text}"),
+            (Some(_), Ok(())) => panic!("accepted: {title}"),
+        }
+    }
+}
+
+#[test]
+fn a_peer_may_send_its_authorities_in_any_order_and_with_others() {
+    let (_, path) = cases().find(|(title, _)| title.starts_with("a new key")).expect("a case");
+    let [own, lower, upper, root] = &path[..] else { panic!("it has four certificates") };
+    let (_, others) = cases().next().expect("a case");
+    let sent = [own, root, &others[2], upper, &others[1], upper, lower, root].map(Clone::clone);
+    assert_eq!(check(&sent), Ok(()));
+    assert!(check(&[own, upper, root].map(Clone::clone)).is_err());
+}
+
+#[test]
+fn a_changed_certificate_is_refused() {
+    let (_, path) = cases().find(|(title, _)| *title == "permitted names").expect("a case");
+    // The first four bytes are the frame, which no signature covers.
+    for (which, at) in (0..2).flat_map(|which| (4..path[which].len()).map(move |at| (which, at))) {
+        let mut bytes = path[which].to_vec();
+        bytes[at] ^= 1 << (at % 8);
+        let mut changed = path.clone();
+        changed[which] = bytes.into();
+        assert!(check(&changed).is_err(), "byte {at} of certificate {which}");
+    }
+}
+
+#[test]
+fn both_sides_may_have_keys_of_p521() {
+    let store = file("p521.txt");
+    for version in ["TLSv1.2", "TLSv1.3"] {
+        let settings = [
+            ("ssl.truststore.location", store.as_str()),
+            ("ssl.client.auth", "required"),
+            ("ssl.enabled.protocols", version),
+        ];
+        let (server, client) = (server("p521.txt", &settings), client("p521.txt", &settings));
+        assert_eq!(connect(&server, &client, "node.test"), Ok("User:CN=node".to_owned()));
+    }
+}
