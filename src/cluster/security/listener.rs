@@ -29,7 +29,9 @@ pub(super) fn of_mechanism(
 ) -> Option<String> {
     match key {
         sasl::LISTENER => Some(listener.to_lowercase()),
-        sasl::JAAS_FILE | sasl::JAVA_ALLOWED_URLS | sasl::JAVA_ALLOWED_FILES => java_switch(key),
+        // A container finds the file by itself. No dynamic setting may name one.
+        sasl::JAAS_FILE => java_switch(key).or_else(|| config.originals().get(key).cloned()),
+        sasl::JAVA_ALLOWED_URLS | sasl::JAVA_ALLOWED_FILES => java_switch(key),
         _ => config.of_listener(listener, Some(mechanism.name()), key),
     }
 }

@@ -4,7 +4,7 @@
 //! The text is full of passwords. An error names only what cannot be a part of one: the name of a known option, or the
 //! first login module and its flag, which stand before every password.
 //!
-//! `${…}` in a JAAS file stands for a property of the Java VM. There is none here, so the text stays as it is.
+//! `${NAME}` in a JAAS file stands for the switch `-DNAME=…` of the Java VM. Without such a switch it stays as it is.
 
 use std::collections::BTreeMap;
 use std::iter::Peekable;
@@ -14,6 +14,8 @@ use super::{
     JAAS_FILE, KERBEROS_MODULE, LISTENER, Lookup, Mechanism, OAUTHBEARER_MODULE, PLAIN_MODULE,
     SCRAM_MODULE,
 };
+use crate::config::java_switch;
+use crate::encoding;
 
 /// The login modules that there are.
 const MODULES: [&str; 4] = [PLAIN_MODULE, SCRAM_MODULE, OAUTHBEARER_MODULE, KERBEROS_MODULE];
@@ -44,9 +46,10 @@ const OPTIONS: [&str; 14] = [
     "scope",
 ];
 
-/// The side of a connection that JAAS configuration is for.
+/// The owner of a section of a JAAS file.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Side {
+    /// A node: its listeners, and its own connections to those of others.
     Server,
     Client,
 }
@@ -110,15 +113,19 @@ fn load_file(
         .into_iter()
         .chain([global.to_owned()])
         .collect();
-    let path = settings(mechanism, JAAS_FILE);
+    let path = settings(mechanism, JAAS_FILE).map(|named| path_of(&named));
     if let Some(path) = &path {
         let read = std::fs::read(path)
             .map_err(|error| format!("cannot read the JAAS file {path}: {error}"))?;
-        let text = crate::encoding::decode(&read)
-            .ok_or_else(|| format!("the JAAS file {path} is no text"))?;
+        // Comments are often in another encoding.
+        let text =
+            encoding::decode(&read).unwrap_or_else(|| String::from_utf8_lossy(&read).into_owned());
         let found =
             parse_file(&text, &names).map_err(|error| format!("the JAAS file {path}: {error}"))?;
-        if let Some(modules) = found {
+        if let Some(mut modules) = found {
+            for value in modules.iter_mut().flat_map(|module| module.options.values_mut()) {
+                *value = expanded(value, &property);
+            }
             return Ok(modules);
         }
     }
@@ -130,6 +137,35 @@ fn load_file(
         path.as_deref().unwrap_or("not set"),
         mechanism.name(),
     ))
+}
+
+/// The path in the switch that names the JAAS file. It may be a `file:` address, and have `=` before it.
+fn path_of(named: &str) -> String {
+    let named = expanded(named.strip_prefix('=').unwrap_or(named), &property);
+    match named.strip_prefix("file:") {
+        Some(rest) => rest.strip_prefix("//localhost").unwrap_or(rest).replace("%20", " "),
+        None => named,
+    }
+}
+
+/// A property of the Java VM: a switch, or one of those that name folders.
+fn property(name: &str) -> Option<String> {
+    java_switch(name).or_else(|| match name {
+        "/" | "file.separator" => Some("/".to_owned()),
+        "user.home" => std::env::var("HOME").ok(),
+        "user.dir" => Some(std::env::current_dir().ok()?.display().to_string()),
+        _ => None,
+    })
+}
+
+/// The text with the value of each property in the place of `${NAME}`.
+fn expanded(text: &str, property: &dyn Fn(&str) -> Option<String>) -> String {
+    let mut pieces = text.split("${");
+    let first = pieces.next().unwrap_or_default().to_owned();
+    pieces.fold(first, |done, piece| {
+        let replaced = piece.split_once('}').and_then(|(name, rest)| Some(property(name)? + rest));
+        done + &replaced.unwrap_or_else(|| format!("${{{piece}"))
+    })
 }
 
 #[derive(Clone, PartialEq, Debug)]
@@ -329,7 +365,8 @@ fn module(class: Token, tokens: &mut Tokens<'_>, is_first: bool) -> Result<Modul
     Ok(Module { class, options })
 }
 
-/// The login modules of the section of a JAAS file that has the first of `names` which the file knows.
+/// The login modules of the section of a JAAS file that has the first of `names` which the file knows. As
+/// in Java, an empty section is none.
 pub(super) fn parse_file(text: &str, names: &[String]) -> Result<Option<Vec<Module>>, String> {
     let mut tokens = Tokens::new(text, true);
     let mut sections = BTreeMap::new();
@@ -340,7 +377,7 @@ pub(super) fn parse_file(text: &str, names: &[String]) -> Result<Option<Vec<Modu
             return Err("two sections have the same name".to_owned());
         }
     }
-    Ok(names.iter().find_map(|name| sections.remove(name)))
+    Ok(names.iter().find_map(|name| sections.remove(name).filter(|found| !found.is_empty())))
 }
 
 fn section(tokens: &mut Tokens<'_>) -> Result<Vec<Module>, String> {
@@ -453,6 +490,12 @@ mod tests {
     }
 
     #[test]
+    fn switches_of_java_stand_in_values() {
+        let property = |name: &str| (name == "secret").then(|| "word".to_owned());
+        assert_eq!(expanded("a${secret}$b${other}${secret}${", &property), "aword$b${other}word${");
+    }
+
+    #[test]
     fn files_have_sections() {
         let text = "/* users */ KafkaServer {\n a.B required user_x=\"1\";\n c.D optional;\n};\nother.KafkaServer { };";
         let find = |names: &[&str]| {
@@ -460,7 +503,7 @@ mod tests {
             parse_file(text, &names).map(|modules| modules.map(|modules| modules.len()))
         };
         assert_eq!(find(&["sasl.KafkaServer", "KafkaServer"]), Ok(Some(2)));
-        assert_eq!(find(&["other.KafkaServer", "KafkaServer"]), Ok(Some(0)));
+        assert_eq!(find(&["other.KafkaServer", "KafkaServer"]), Ok(Some(2)));
         assert_eq!(find(&["KafkaClient"]), Ok(None));
         for text in
             ["A", "A {", "A { a.B required; }", "A { a.B required };", "{ };", "A { }; A { };"]

@@ -8,7 +8,7 @@ use sasl::client::mechanisms::Plain;
 use super::jaas::{self, Module, Side};
 use super::oauth::UNDERSTOOD;
 use super::oauth::client::Tokens;
-use super::{KERBEROS_MODULE, Lookup, Mechanism, PLAIN_MODULE, SCRAM_MODULE, scram};
+use super::{KERBEROS_MODULE, LISTENER, Lookup, Mechanism, PLAIN_MODULE, SCRAM_MODULE, scram};
 use crate::clock::Clock;
 use crate::kerberos;
 
@@ -31,24 +31,16 @@ enum Proof {
 }
 
 impl Login {
-    /// Reads and checks the settings of `mechanism`.
+    /// Reads and checks the settings of `mechanism`. Settings with a listener are those of a node, whose own login is
+    /// in the same section of a JAAS file as its users.
     pub fn load(mechanism: Mechanism, settings: Lookup<'_>) -> Result<Self, String> {
-        let proof = match mechanism {
-            Mechanism::Plain | Mechanism::ScramSha256 | Mechanism::ScramSha512 => {
-                Proof::password(mechanism, &jaas::load(mechanism, settings, Side::Client)?)?
-            }
-            Mechanism::OAuthBearer => {
-                let module = jaas::only(jaas::load(mechanism, settings, Side::Client)?)?;
-                Proof::OAuth(Box::new(Tokens::load(&module, settings)?))
-            }
-            Mechanism::Gssapi => {
-                let modules = jaas::load(mechanism, settings, Side::Client)?;
-                let options = jaas::options_of(&modules, KERBEROS_MODULE, mechanism)?;
-                let login = kerberos::Login::load(options, &|key| settings(mechanism, key))?;
-                Proof::Kerberos(Arc::new(login))
-            }
+        let of = |side: Side| Proof::load(mechanism, settings, side);
+        let proof = match settings(mechanism, LISTENER) {
+            // Earlier releases read a node's login from the section of clients.
+            Some(_) => of(Side::Server).or_else(|error| of(Side::Client).map_err(|_| error)),
+            None => of(Side::Client),
         };
-        Ok(Self { mechanism, proof })
+        Ok(Self { mechanism, proof: proof? })
     }
 
     /// The proof of `user` by a password, for a mechanism that has passwords.
@@ -80,6 +72,23 @@ impl Login {
 }
 
 impl Proof {
+    fn load(mechanism: Mechanism, settings: Lookup<'_>, side: Side) -> Result<Self, String> {
+        let modules = jaas::load(mechanism, settings, side)?;
+        Ok(match mechanism {
+            Mechanism::Plain | Mechanism::ScramSha256 | Mechanism::ScramSha512 => {
+                Self::password(mechanism, &modules)?
+            }
+            Mechanism::OAuthBearer => {
+                Self::OAuth(Box::new(Tokens::load(&jaas::only(modules)?, settings)?))
+            }
+            Mechanism::Gssapi => {
+                let options = jaas::options_of(&modules, KERBEROS_MODULE, mechanism)?;
+                let login = kerberos::Login::load(options, &|key| settings(mechanism, key))?;
+                Self::Kerberos(Arc::new(login))
+            }
+        })
+    }
+
     /// The first module that has an option counts.
     fn password(mechanism: Mechanism, modules: &[Module]) -> Result<Self, String> {
         let option = |key: &str| {

@@ -29,6 +29,7 @@ pub use change::check_change;
 pub use login::{ClientExchange, Login};
 pub use scram::ScramCredential;
 
+pub use crate::config::JAAS_FILE;
 use crate::kerberos;
 use crate::types::Millis;
 
@@ -106,8 +107,6 @@ impl From<scram::Mechanism> for Mechanism {
 /// [`JAVA_ALLOWED_FILES`], which are switches of the Java VM.
 pub type Lookup<'a> = &'a dyn Fn(Mechanism, &str) -> Option<String>;
 
-/// The setting with the path of a JAAS file: for Java it is a switch of the VM, which `KAFKA_OPTS` often has.
-pub const JAAS_FILE: &str = "java.security.auth.login.config";
 /// The setting with the listener's name in lower case, which a section of a JAAS file may begin with.
 pub const LISTENER: &str = "listener.name";
 
@@ -213,7 +212,8 @@ pub struct Server {
 }
 
 /// The Java classes that check users in Kafka, where no other one is named.
-const HANDLERS: [&str; 2] = [
+const HANDLERS: [&str; 3] = [
+    "org.apache.kafka.common.security.authenticator.SaslServerCallbackHandler",
     "org.apache.kafka.common.security.plain.internals.PlainServerCallbackHandler",
     "org.apache.kafka.common.security.scram.internals.ScramServerCallbackHandler",
 ];
@@ -229,7 +229,10 @@ impl Server {
                 continue;
             }
             let class = settings(mechanism, "sasl.server.callback.handler.class");
-            if let Some(class) = class.filter(|class| !HANDLERS.contains(&&**class)) {
+            // A class for tokens may be set without the prefix of its mechanism, and is not meant for the others.
+            let is_known =
+                |class: &str| HANDLERS.contains(&class) || class.starts_with(oauth::PACKAGE);
+            if let Some(class) = class.filter(|class| !is_known(class)) {
                 return Err(format!(
                     "{} cannot use the Java class {class} of sasl.server.callback.handler.class",
                     mechanism.name()

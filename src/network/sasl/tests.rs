@@ -321,6 +321,39 @@ fn login_modules_that_ask_other_servers_do_not_exist() {
     assert!(socket.accept().is_err(), "somebody has asked");
 }
 
+#[tokio::test]
+async fn a_node_logs_in_by_the_section_of_its_listener() {
+    let folder = tempfile::tempdir().expect("there is room");
+    let path = folder.path().join("jaas.conf");
+    let section = |name: &str, user: &str| {
+        let own = format!("username={user} password=x");
+        let own = if user.is_empty() { "" } else { own.as_str() };
+        format!("{name} {{ {PLAIN_MODULE} required {own} user_a=x user_b=x user_c=x; }};")
+    };
+    let (server, client) = (section("KafkaServer", "a"), section("KafkaClient", "c"));
+    for (text, is_node, user) in [
+        (format!("{server} Client {{}};"), true, "a"),
+        (format!("{client}{server}"), true, "a"),
+        (format!("{client}{server}"), false, "c"),
+        (format!("{server}{}", section("inner.KafkaServer", "b")), true, "b"),
+        (format!("{server}{}", section("outer.KafkaServer", "b")), true, "a"),
+        (format!("{server} inner.KafkaServer {{ }};"), true, "a"),
+        (format!("{client}{}", section("KafkaServer", "")), true, "c"),
+    ] {
+        std::fs::write(&path, [&b"// f\xfcr alle\r\n"[..], text.as_bytes()].concat())
+            .expect("there is room");
+        let settings = |_: Mechanism, key: &str| match key {
+            JAAS_FILE => Some(format!("=file://{}", path.display())),
+            LISTENER if is_node => Some("inner".to_owned()),
+            _ => None,
+        };
+        let login = Login::load(Mechanism::Plain, &settings).expect(&text);
+        let message = login.begin("").await.and_then(|mut exchange| exchange.first());
+        assert_eq!(message, Ok(format!("\0{user}\0x").into_bytes()), "{text}");
+        assert!(Server::load(&[Mechanism::Plain], &settings).is_ok(), "{text}");
+    }
+}
+
 /// Cut, with a flipped bit, and with a part of it twice.
 fn damaged(message: &[u8], at: usize) -> [Vec<u8>; 4] {
     let mut damaged = [(); 4].map(|()| message.to_vec());

@@ -21,11 +21,26 @@ const PREFIXES: [&str; 3] = ["KAFKA_", "KAFKA_CFG_", OWN_PREFIX];
 /// The prefix that only this program knows.
 const OWN_PREFIX: &str = "VLTAVA_";
 
-/// The switch `-DNAME=VALUE` that `KAFKA_OPTS` or `JAVA_TOOL_OPTIONS` gives to the Java VM of Kafka. Guides set a few
-/// of them, which have a meaning here too.
+/// The switch with the path of a JAAS file. It is a setting too, for containers that find the file by themselves.
+pub const JAAS_FILE: &str = "java.security.auth.login.config";
+
+/// The variables whose switches reach the Java VM of Kafka, the earlier ones winning over the later.
+const SWITCHES: [&str; 8] = [
+    "_JAVA_OPTIONS",
+    "EXTRA_ARGS",
+    "KAFKA_OPTS",
+    "KAFKA_JMX_OPTS",
+    "KAFKA_JVM_PERFORMANCE_OPTS",
+    "KAFKA_HEAP_OPTS",
+    "JDK_JAVA_OPTIONS",
+    "JAVA_TOOL_OPTIONS",
+];
+
+/// The switch `-DNAME=VALUE` that `KAFKA_OPTS` or a variable like it gives to the Java VM of Kafka. Guides set a few of
+/// them, which have a meaning here too.
 pub fn java_switch(name: &str) -> Option<String> {
-    let variables = ["KAFKA_OPTS", "JAVA_TOOL_OPTIONS"].into_iter();
-    variables
+    SWITCHES
+        .into_iter()
         .filter_map(|variable| std::env::var(variable).ok())
         .find_map(|it| switch_in(&it, name))
 }

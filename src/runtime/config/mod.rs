@@ -47,7 +47,7 @@ mod source;
 mod testing;
 mod value;
 
-pub use environment::{java_switch, settings_in_container};
+pub use environment::{JAAS_FILE, java_switch, settings_in_container};
 pub use listener::{Listener, SecurityProtocol, Voter};
 pub use log_config::{
     Compression, LogConfig, NO_MASTER_KEYS, TimestampType, master_key, validate_topic_values,

@@ -15,7 +15,7 @@ use rustls::pki_types::PrivateKeyDer;
 use serde_json::{Map, Value};
 
 use super::jwt::{BASE64, Jwt};
-use super::source::{Watched, allowed_file, number, setting};
+use super::source::{Watched, allowed_file, is_on, number, setting};
 use crate::sasl::Lookup;
 use crate::tls;
 use crate::types::{Millis, Uuid};
@@ -89,7 +89,6 @@ impl Assertions {
         let seconds = |key: &str, default: u64| {
             number(settings, key, default).map(|seconds| i64::try_from(seconds).unwrap_or(i64::MAX))
         };
-        let has_id = setting(settings, "sasl.oauthbearer.assertion.claim.jti.include");
         Ok(Self::Signed(Box::new(Signer {
             algorithm,
             key,
@@ -97,7 +96,7 @@ impl Assertions {
             template: template.as_deref().map(open).transpose()?,
             life_s: seconds("sasl.oauthbearer.assertion.claim.exp.seconds", 300)?,
             early_s: seconds("sasl.oauthbearer.assertion.claim.nbf.seconds", 60)?,
-            has_id: has_id.is_some_and(|value| value.eq_ignore_ascii_case("true")),
+            has_id: is_on(settings, "sasl.oauthbearer.assertion.claim.jti.include"),
         })))
     }
 

@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use super::assertion::{self, Assertions};
 use super::jwt::Jwt;
-use super::source::{Address, Watched, number, setting};
+use super::source::{Address, Watched, is_on, number, setting};
 use super::{PACKAGE, is_extension, is_token, unsecured};
 use crate::clock::Clock;
 use crate::http_client::{self, Request, Url};
@@ -208,8 +208,7 @@ impl Form {
         };
         let mut id = required(CLIENT_ID, id)?;
         let mut secret = required(CLIENT_SECRET, value(CLIENT_SECRET, "clientSecret"))?;
-        let is_encoded = setting(settings, "sasl.oauthbearer.header.urlencode");
-        if is_encoded.is_some_and(|value| value.eq_ignore_ascii_case("true")) {
+        if is_on(settings, "sasl.oauthbearer.header.urlencode") {
             (id, secret, scope) = (encode(&id), encode(&secret), scope.as_deref().map(encode));
         }
         let scope = scope.map(|scope| format!("&scope={scope}")).unwrap_or_default();

@@ -1,6 +1,6 @@
 //! The public keys of a JWK set (RFC 7517), and signatures by them (RFC 7518).
 //!
-//! Known are RS256 to RS512, PS256 to PS512, ES256, ES384 and EdDSA with Ed25519. An RSA key has at least 2048 bits.
+//! Known are RS256 to RS512, PS256 to PS512, ES256 to ES512 and EdDSA with Ed25519. An RSA key has at least 2048 bits.
 
 use base64::Engine;
 use ring::signature::{
@@ -12,8 +12,9 @@ use ring::signature::{
 use serde_json::Value;
 
 use super::jwt::{BASE64, Jwt};
+use crate::tls;
 
-/// Keys that are tried for one token. Each costs up to a tenth of a millisecond.
+/// Keys that are tried for one token. Each costs a tenth of a millisecond, or a few for P-521.
 const TRIES_MAX: usize = 8;
 
 /// The keys of an issuer.
@@ -22,8 +23,8 @@ pub(super) struct Keys(Vec<Key>);
 
 struct Key {
     id: Option<String>,
-    /// The only algorithm that the key is for, if it says so.
-    algorithm: Option<String>,
+    /// The hash of the key's certificate, by which AD FS names its keys.
+    thumbprint: Option<String>,
     public: Public,
 }
 
@@ -64,9 +65,11 @@ impl Keys {
             return wrong(format!("the algorithm {:?} cannot be used", jwt.header("alg")));
         };
         let id = jwt.header("kid");
+        let thumbprint = jwt.header("x5t").filter(|_| id.is_none());
+        // As in Kafka, the algorithm that a key names binds nobody: providers name one, and sign by another.
         let fits = |key: &&Key| {
             (id.is_none() || key.id.as_deref() == id)
-                && key.algorithm.as_deref().is_none_or(|only| Some(only) == jwt.header("alg"))
+                && thumbprint.zip(key.thumbprint.as_deref()).is_none_or(|(one, other)| one == other)
                 && algorithm.fits(&key.public)
         };
         let mut keys = self.0.iter().filter(fits).take(TRIES_MAX).peekable();
@@ -85,7 +88,9 @@ impl Keys {
 impl Key {
     fn parse(key: &Value) -> Option<Self> {
         let text = |name: &str| key.get(name).and_then(Value::as_str);
-        let number = |name: &str| BASE64.decode(text(name)?).ok();
+        // Some providers write the other alphabet of base64.
+        let number =
+            |name: &str| BASE64.decode(text(name)?.replace('+', "-").replace('/', "_")).ok();
         if text("use").is_some_and(|purpose| purpose != "sig") {
             return None;
         }
@@ -99,6 +104,7 @@ impl Key {
                 let length: usize = match curve {
                     "P-256" => 32,
                     "P-384" => 48,
+                    "P-521" => 66,
                     _ => return None,
                 };
                 let mut point = vec![4];
@@ -114,7 +120,7 @@ impl Key {
         };
         Some(Self {
             id: text("kid").map(str::to_owned),
-            algorithm: text("alg").map(str::to_owned),
+            thumbprint: text("x5t").map(str::to_owned),
             public,
         })
     }
@@ -127,6 +133,7 @@ fn without_zeros(number: Vec<u8>) -> Vec<u8> {
 enum Algorithm {
     Rsa(&'static RsaParameters),
     Curve(&'static str, &'static dyn VerificationAlgorithm),
+    Es512,
 }
 
 impl Algorithm {
@@ -140,6 +147,7 @@ impl Algorithm {
             "PS512" => Self::Rsa(&RSA_PSS_2048_8192_SHA512),
             "ES256" => Self::Curve("P-256", &ECDSA_P256_SHA256_FIXED),
             "ES384" => Self::Curve("P-384", &ECDSA_P384_SHA384_FIXED),
+            "ES512" => Self::Es512,
             "EdDSA" => Self::Curve("Ed25519", &ED25519),
             _ => return None,
         })
@@ -149,6 +157,7 @@ impl Algorithm {
         match (self, key) {
             (Self::Rsa(_), Public::Rsa { .. }) => true,
             (Self::Curve(curve, _), Public::Curve(of_key, _)) => curve == of_key,
+            (Self::Es512, Public::Curve(of_key, _)) => of_key == "P-521",
             _ => false,
         }
     }
@@ -162,6 +171,9 @@ impl Algorithm {
             }
             (Self::Curve(_, algorithm), Public::Curve(_, point)) => {
                 UnparsedPublicKey::new(*algorithm, point).verify(text, signature).is_ok()
+            }
+            (Self::Es512, Public::Curve(_, point)) => {
+                tls::is_es512_signature(point, text, signature)
             }
             _ => false,
         }

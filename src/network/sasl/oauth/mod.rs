@@ -27,7 +27,8 @@ use crate::types::Millis;
 const SEPARATOR: char = '\u{1}';
 /// The client's answer to an error.
 pub(super) const UNDERSTOOD: &[u8] = b"\x01";
-const PACKAGE: &str = "org.apache.kafka.common.security.oauthbearer.";
+/// The Java package of Kafka's own classes for tokens.
+pub(super) const PACKAGE: &str = "org.apache.kafka.common.security.oauthbearer.";
 
 /// Refuses a Java class of `sasl.oauthbearer.jwt.validator.class` that might check more than this program does.
 fn check_validator(settings: Lookup<'_>) -> Result<(), String> {

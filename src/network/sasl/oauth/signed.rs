@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use super::BadToken;
 use super::jwt::Jwt;
 use super::keys::{Keys, NoProof};
-use super::source::{Address, Watched, number, setting};
+use super::source::{Address, Watched, is_on, number, setting};
 use crate::http_client::{self, Endpoint, Request};
 use crate::sasl::Lookup;
 use crate::sasl::jaas::Module;
@@ -24,12 +24,15 @@ use crate::types::Millis;
 
 /// The setting with the address of the issuer's keys.
 pub(super) const KEYS_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
+const ANY_AUDIENCE: &str = "sasl.oauthbearer.allow.unverified.audience";
 /// The shortest time between two requests for keys. Tokens with invented keys must not become a flood of requests.
 const PAUSE: Duration = Duration::from_secs(10);
 
 /// The rules of a listener.
 pub(in crate::sasl) struct Validator {
     audiences: Vec<String>,
+    /// Whether a token may be for anybody, as long as there are no audiences.
+    allows_any_audience: bool,
     issuer: Option<String>,
     skew_ms: Millis,
     scope_claim: String,
@@ -72,6 +75,7 @@ impl Validator {
             |key: &str, default: &str| setting(settings, key).unwrap_or_else(|| default.to_owned());
         Ok(Self {
             audiences: audiences.map(str::to_owned).collect(),
+            allows_any_audience: is_on(settings, ANY_AUDIENCE),
             issuer: setting(settings, "sasl.oauthbearer.expected.issuer"),
             skew_ms: Millis::try_from(skew_s).unwrap_or(Millis::MAX).saturating_mul(1000),
             scope_claim: claim("sasl.oauthbearer.scope.claim.name", "scope"),
@@ -121,20 +125,9 @@ impl Validator {
         Ok(expires)
     }
 
-    /// Checks for whom and by whom the token was made. A token for somebody is refused where no audience is configured.
+    /// Checks for whom and by whom the token was made.
     fn check_parties(&self, jwt: &Jwt<'_>) -> Result<(), String> {
-        let audiences: Vec<&str> = match jwt.claim("aud") {
-            None => Vec::new(),
-            Some(Value::String(one)) => vec![one],
-            Some(Value::Array(all)) => all.iter().filter_map(Value::as_str).collect(),
-            Some(_) => return Err("the claim aud is no text".to_owned()),
-        };
-        let is_ours =
-            audiences.iter().any(|audience| self.audiences.iter().any(|ours| ours == audience));
-        let is_for_all = self.audiences.is_empty() && jwt.claim("aud").is_none();
-        if !is_ours && !is_for_all {
-            return Err(format!("the token is for {audiences:?}"));
-        }
+        self.check_audience(jwt)?;
         let issuer = jwt.claim("iss").and_then(Value::as_str);
         match &self.issuer {
             Some(expected) if issuer != Some(expected) => {
@@ -142,6 +135,23 @@ impl Validator {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Where no audience is expected, a token for somebody is refused unless the settings allow it.
+    fn check_audience(&self, jwt: &Jwt<'_>) -> Result<(), String> {
+        if self.audiences.is_empty() && (self.allows_any_audience || jwt.claim("aud").is_none()) {
+            return Ok(());
+        }
+        let audiences: Vec<&str> = match jwt.claim("aud") {
+            None => Vec::new(),
+            Some(Value::String(one)) => vec![one],
+            Some(Value::Array(all)) => all.iter().filter_map(Value::as_str).collect(),
+            Some(_) => return Err("the claim aud is no text".to_owned()),
+        };
+        if audiences.iter().any(|audience| self.audiences.iter().any(|ours| ours == audience)) {
+            return Ok(());
+        }
+        Err(format!("the token is for {audiences:?}: see sasl.oauthbearer.expected.audience"))
     }
 
     /// Fetches the keys if it is time to. Does nothing if they come from a file, or while another call is under way.
@@ -199,16 +209,16 @@ impl Fetched {
 
 /// Tells the operator of a check that is missing. Kafka refuses to start then.
 fn warn_of_unverified(settings: Lookup<'_>) {
-    for (expected, allow) in [
-        ("sasl.oauthbearer.expected.audience", "sasl.oauthbearer.allow.unverified.audience"),
-        ("sasl.oauthbearer.expected.issuer", "sasl.oauthbearer.allow.unverified.issuer"),
+    for (expected, allow, effect) in [
+        ("sasl.oauthbearer.expected.audience", ANY_AUDIENCE, "tokens with an audience are refused"),
+        (
+            "sasl.oauthbearer.expected.issuer",
+            "sasl.oauthbearer.allow.unverified.issuer",
+            "tokens of any issuer with these keys are accepted",
+        ),
     ] {
-        if setting(settings, expected).is_none()
-            && setting(settings, allow).as_deref() != Some("true")
-        {
-            tracing::warn!(
-                "{expected} is not set: tokens that were made for others may be accepted. Set it, or {allow}=true"
-            );
+        if setting(settings, expected).is_none() && !is_on(settings, allow) {
+            tracing::warn!("{expected} is not set: {effect}. Set it, or {allow}=true");
         }
     }
 }

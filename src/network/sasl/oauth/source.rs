@@ -22,6 +22,11 @@ pub(super) fn setting(settings: Lookup<'_>, key: &str) -> Option<String> {
     Some(value.trim().to_owned()).filter(|value| !value.is_empty())
 }
 
+/// A setting that is true or false. With the prefix of a listener it is as it was written, maybe in capitals.
+pub(super) fn is_on(settings: Lookup<'_>, key: &str) -> bool {
+    setting(settings, key).is_some_and(|value| value.eq_ignore_ascii_case("true"))
+}
+
 /// A setting that is a number.
 pub(super) fn number(settings: Lookup<'_>, key: &str, default: u64) -> Result<u64, String> {
     let Some(text) = setting(settings, key) else { return Ok(default) };

@@ -55,7 +55,7 @@ fn signatures_of_each_algorithm() {
     let keys = Keys::parse(VECTORS).expect("the file has a key set");
     let tokens: Vec<&str> =
         vectors["tokens"].as_array().expect("a list").iter().filter_map(Value::as_str).collect();
-    assert_eq!(tokens.len(), 9);
+    assert_eq!(tokens.len(), 10);
     for token in tokens {
         assert_eq!(read(token, &keys), Ok(()), "{token}");
         // A token says something else, or its signature is another's.
@@ -198,6 +198,37 @@ fn other_claims_by_choice() {
     assert!(name(&server, &issuer.token("one", &claims)).is_err());
     claims["aud"] = Value::Null;
     assert_eq!(name(&server, &issuer.token("one", &claims)), Ok("User:vera".to_owned()));
+}
+
+#[test]
+fn audience_and_issuer_may_stay_unverified() {
+    let issuer = Issuer::new();
+    let mut settings = issuer.settings();
+    settings.insert("sasl.oauthbearer.allow.unverified.audience", "TRUE".to_owned());
+    settings.insert("sasl.oauthbearer.allow.unverified.issuer", "true".to_owned());
+    for (claim, key) in
+        [("aud", "sasl.oauthbearer.expected.audience"), ("iss", "sasl.oauthbearer.expected.issuer")]
+    {
+        let mut claims = claims();
+        claims[claim] = json!("api://orders");
+        let token = issuer.token("one", &claims);
+        let logs_in = |settings: &Settings| {
+            name(&server(settings).expect("the settings are right"), &token).is_ok()
+        };
+        assert!(!logs_in(&settings), "{key} holds as long as it is set");
+        settings.remove(key);
+        assert!(logs_in(&settings), "{key}");
+    }
+}
+
+#[test]
+fn key_sets_as_providers_write_them() {
+    let mut set: Value = serde_json::from_str(VECTORS).expect("the file is JSON");
+    let modulus = set["keys"][0]["n"].as_str().expect("the first key is of RSA");
+    set["keys"][0]["n"] = json!(modulus.replace('-', "+").replace('_', "/") + "==");
+    set["keys"][0]["alg"] = json!("RSA");
+    let keys = Keys::parse(&set.to_string()).expect("it is a key set");
+    assert_eq!(read(set["tokens"][0].as_str().expect("a token"), &keys), Ok(()));
 }
 
 #[test]

@@ -5,8 +5,14 @@ use std::collections::BTreeMap;
 use crate::config::keys::{self, TOPIC, topic_synonyms};
 
 /// Prefixes of keys for plug-ins and tools, which are not judged here.
-const FOREIGN: [&str; 5] =
-    ["rsm.config.", "rlmm.config.", "config.providers.", "super.users", "allow.everyone.if."];
+const FOREIGN: [&str; 6] = [
+    "rsm.config.",
+    "rlmm.config.",
+    "config.providers.",
+    "super.users",
+    "allow.everyone.if.",
+    crate::config::JAAS_FILE,
+];
 
 /// The mechanisms that may stand between a listener's name and a key.
 const MECHANISMS: [&str; 5] =
