@@ -1,7 +1,7 @@
 //! Connections to other processes: TLS, logins, HTTP, and the client of Kafka's protocol.
 
 use vltava_protocol::{clock, der, encoding, error, java, random, types, wire};
-use vltava_runtime::{config, logging};
+use vltava_runtime::{blocking, config, host_name, logging};
 
 // Certificates, keys and settings of TLS.
 pub mod tls;

@@ -25,6 +25,11 @@ pub fn host_name() -> &'static str {
     &NAME
 }
 
+/// The full name of any host, found in the same way. This may take seconds.
+pub fn full_name(host: &str) -> Option<String> {
+    canonical(host, &System)
+}
+
 /// The address that Java would use of those that a name has: the first of IPv4, or else the first. Resolvers put IPv6
 /// first, and a listener on `localhost` would be deaf to clients that connect to 127.0.0.1.
 pub fn preferred(addresses: impl Iterator<Item = IpAddr>) -> Option<IpAddr> {

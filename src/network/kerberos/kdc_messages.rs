@@ -2,7 +2,7 @@
 
 use super::credential::Credential;
 use super::crypto::{Encryption, Key};
-use super::der::{self, Malformed, application};
+use super::der::{self, Malformed, Reader, application};
 use super::messages::{ApReq, Authenticator, RawKey, Sealed, VERSION, open, open_typed, seal};
 use super::principal::Principal;
 use crate::random;
@@ -24,6 +24,8 @@ const TICKET: u8 = 12;
 pub(super) struct Refusal {
     pub(super) code: i64,
     text: Option<String>,
+    /// The types of the client's keys that the KDC has, the preferred one first.
+    pub(super) encryptions: Vec<i64>,
 }
 
 impl Refusal {
@@ -35,13 +37,14 @@ impl Refusal {
     pub(super) fn read(bytes: &[u8]) -> Option<Self> {
         let read = || {
             let mut fields = open_typed(bytes, 30, 0)?;
-            let mut refusal = Self { code: 0, text: None };
-            for number in 2..=11 {
+            let mut refusal = Self { code: 0, text: None, encryptions: Vec::new() };
+            for number in 2..=12 {
                 let Some(mut field) = fields.optional_field(number)? else { continue };
                 match number {
                     6 => refusal.code = field.integer()?,
                     // A text that is none is no reason to lose the code.
                     11 => refusal.text = field.text().ok(),
+                    12 => refusal.encryptions = encryptions(field).unwrap_or_default(),
                     _ => {}
                 }
             }
@@ -49,6 +52,23 @@ impl Refusal {
         };
         read().ok()
     }
+}
+
+/// The types of keys in the data of a refusal (RFC 4120, 5.2.7.4 and 5.2.7.5).
+fn encryptions(mut data: Reader<'_>) -> Result<Vec<i64>, Malformed> {
+    const TYPES_OF_KEYS: [i64; 2] = [11, 19];
+    let mut methods = Reader::new(data.octets()?).sequence()?;
+    let mut encryptions = Vec::new();
+    while !methods.is_empty() {
+        let mut method = methods.sequence()?;
+        if TYPES_OF_KEYS.contains(&method.field(1)?.integer()?) {
+            let mut keys = Reader::new(method.field(2)?.octets()?).sequence()?;
+            while !keys.is_empty() {
+                encryptions.push(keys.sequence()?.field(0)?.integer()?);
+            }
+        }
+    }
+    Ok(encryptions)
 }
 
 impl std::fmt::Display for Refusal {
@@ -144,7 +164,7 @@ impl Wish<'_> {
             self.encryptions.iter().map(|encryption| der::integer(encryption.number())).collect();
         let mut fields = vec![der::field(0, &der::flags(options))];
         if is_login {
-            fields.push(der::field(1, &self.client.write()));
+            fields.push(der::field(1, &self.client.write_as_user()));
         }
         fields.push(der::field(2, &der::text(&self.server.realm)));
         fields.push(der::field(3, &self.server.write()));

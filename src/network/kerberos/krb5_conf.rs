@@ -2,10 +2,11 @@
 
 use std::env;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use super::Lookup;
 use crate::config::java_switch;
+use crate::encoding;
 use crate::types::Millis;
 
 /// Files that include each other any deeper do so in a circle.
@@ -18,25 +19,38 @@ pub(super) struct Krb5Conf {
 }
 
 impl Krb5Conf {
-    /// Reads the file that the settings or the environment name, or the system's. There need not be one.
+    /// Reads the files that the settings or the environment name, or the system's. There need not be one.
     pub(super) fn load(settings: Lookup<'_>) -> Result<Self, String> {
         let switch = |name: &str| settings(name).or_else(|| java_switch(name));
-        let named = switch("java.security.krb5.conf").map(PathBuf::from);
-        let named = named.or_else(|| env::var_os("KRB5_CONFIG").map(PathBuf::from));
+        let named = switch("java.security.krb5.conf");
         let mut conf = Self::default();
-        // As in Java, these two stand for the whole file.
-        if let (Some(realm), Some(kdcs)) =
-            (switch("java.security.krb5.realm"), switch("java.security.krb5.kdc"))
-        {
-            conf.add(&["libdefaults", "default_realm"], &realm);
-            kdcs.split(':').for_each(|kdc| conf.add(&["realms", &realm, "kdc"], kdc));
-            return Ok(conf);
+        // As in Java, these two come before the file, which is not needed then.
+        let given = switch("java.security.krb5.realm").zip(switch("java.security.krb5.kdc"));
+        if let Some((realm, kdcs)) = &given {
+            conf.add(&["libdefaults", "default_realm"], realm);
+            kdcs.split(':').for_each(|kdc| conf.add(&["realms", realm, "kdc"], kdc));
         }
-        let path = named.clone().unwrap_or_else(|| PathBuf::from("/etc/krb5.conf"));
-        if named.is_some() || path.exists() {
-            conf.read(&path, 0)?;
+        match named {
+            Some(path) if given.is_none() || Path::new(&path).exists() => {
+                conf.read(Path::new(&path), 0)?;
+            }
+            Some(_) => {}
+            None => conf.read_list(&env::var("KRB5_CONFIG").unwrap_or_default())?,
         }
         Ok(conf)
+    }
+
+    /// Reads the files of `KRB5_CONFIG`, with colons between them. As for MIT's library, missing ones are left out.
+    /// Java does not know the variable: if it leads nowhere, the system's file counts.
+    fn read_list(&mut self, list: &str) -> Result<(), String> {
+        let mut paths: Vec<_> = list.split(':').map(Path::new).filter(|it| it.exists()).collect();
+        if paths.is_empty() {
+            paths.extend(Some(Path::new("/etc/krb5.conf")).filter(|it| it.exists()));
+        }
+        paths.into_iter().try_for_each(|path| match path.is_dir() {
+            true => self.read_folder(path, 0),
+            false => self.read(path, 0),
+        })
     }
 
     fn add(&mut self, names: &[&str], value: &str) {
@@ -48,7 +62,10 @@ impl Krb5Conf {
         if depth > INCLUDES_MAX {
             return Err(failed("files include each other"));
         }
-        let text = fs::read_to_string(path).map_err(|error| failed(&error.to_string()))?;
+        let bytes = fs::read(path).map_err(|error| failed(&error.to_string()))?;
+        // Comments are often in another encoding.
+        let text = encoding::decode(&bytes)
+            .unwrap_or_else(|| String::from_utf8_lossy(&bytes).into_owned());
         self.parse(&text, &mut |conf, directive, path| match directive {
             "include" => conf.read(path, depth + 1),
             _ => conf.read_folder(path, depth + 1),
@@ -82,19 +99,20 @@ impl Krb5Conf {
         include: &mut dyn FnMut(&mut Self, &str, &Path) -> Result<(), String>,
     ) -> Result<(), String> {
         let mut names: Vec<String> = Vec::new();
-        for (number, line) in text.lines().enumerate() {
-            let line = line.trim();
+        let lines = text.lines().map(str::trim).enumerate();
+        let mut lines =
+            lines.filter(|(_, line)| !line.is_empty() && !line.starts_with(['#', ';'])).peekable();
+        while let Some((number, line)) = lines.next() {
             let wrong = || format!("line {} is wrong", number + 1);
-            if line.is_empty() || line.starts_with(['#', ';']) {
-                continue;
-            }
             if let Some((directive @ ("include" | "includedir"), path)) =
                 line.split_once(char::is_whitespace)
             {
                 include(self, directive, Path::new(path.trim()))?;
             } else if let Some(section) = line.strip_prefix('[') {
                 let (section, _) = section.split_once(']').ok_or_else(wrong)?;
-                names = vec![section.trim().to_owned()];
+                names = vec![section.trim().to_lowercase()];
+            } else if names.is_empty() {
+                // Java and MIT's library skip all before the first section.
             } else if line.starts_with('}') {
                 if names.len() < 2 {
                     return Err(wrong());
@@ -104,8 +122,12 @@ impl Krb5Conf {
                 // A star forbids later files to add values. There is nothing to forbid: the first value counts.
                 names.push(name.trim().trim_end_matches('*').to_owned());
                 let value = value.trim();
-                if value != "{" {
-                    let bare = value.strip_prefix('"').and_then(|value| value.strip_suffix('"'));
+                let is_brace = |text: &str| text.split('#').next().map(str::trim) == Some("{");
+                let opens = is_brace(value)
+                    || value.is_empty() && lines.next_if(|(_, next)| is_brace(next)).is_some();
+                if !opens {
+                    let within = |quote: char| value.strip_prefix(quote)?.strip_suffix(quote);
+                    let bare = within('"').or_else(|| within('\''));
                     self.values.push((names.clone(), bare.unwrap_or(value).to_owned()));
                     names.pop();
                 }
@@ -118,6 +140,13 @@ impl Krb5Conf {
 
     fn all<'a>(&'a self, names: &'a [&str]) -> impl Iterator<Item = &'a str> {
         self.values.iter().filter(move |(found, _)| found == names).map(|(_, value)| value.as_str())
+    }
+
+    /// The words of all values with these names, up to a comment.
+    fn words(&self, names: &[&str]) -> Vec<String> {
+        let values = self.all(names).filter_map(|value| value.split(['#', ';']).next());
+        let words = values.flat_map(|value| value.split([',', ' ', '\t']));
+        words.filter(|word| !word.is_empty()).map(str::to_owned).collect()
     }
 
     fn first(&self, names: &[&str]) -> Option<&str> {
@@ -138,13 +167,44 @@ impl Krb5Conf {
 
     /// The addresses of a realm's KDCs.
     pub(super) fn kdcs(&self, realm: &str) -> Vec<String> {
-        self.all(&["realms", realm, "kdc"]).map(str::to_owned).collect()
+        self.words(&["realms", realm, "kdc"])
+    }
+
+    /// Whether the resolver is asked for the full names of hosts.
+    pub(super) fn completes_hosts(&self) -> bool {
+        let value = self.first(&["libdefaults", "dns_canonicalize_hostname"]).unwrap_or_default();
+        !["false", "no"].iter().any(|off| off.eq_ignore_ascii_case(value))
+    }
+
+    /// The realms that trust leads through from one realm to another: those of `capaths`, or else those above the first
+    /// and above the second, as their names tell.
+    pub(super) fn realms_between(&self, from: &str, to: &str) -> Vec<String> {
+        let mut named = self.words(&["capaths", from, to]);
+        if !named.is_empty() {
+            named.retain(|realm| realm != ".");
+            return named;
+        }
+        let above = |realm: &str| -> Vec<String> {
+            realm.match_indices('.').map(|(at, _)| realm[at + 1..].to_owned()).collect()
+        };
+        let (mut up, mut down) = (above(from), above(to));
+        let mut common = None;
+        while !up.is_empty() && up.last() == down.last() {
+            common = up.pop();
+            down.pop();
+        }
+        // If one realm is above the other, the way ends there.
+        let is_one_above =
+            up.last().is_some_and(|top| top == to) || down.last().is_some_and(|top| top == from);
+        let way =
+            up.into_iter().chain(common.filter(|_| !is_one_above)).chain(down.into_iter().rev());
+        way.filter(|realm| realm != from && realm != to).collect()
     }
 
     /// The realm of a host, by its name or by the domains that it is in.
     pub(super) fn realm_of(&self, host: &str) -> Option<&str> {
-        // The domain of `a.b.c` is `.b.c`, and then `.c`.
-        let domains = host.match_indices('.').map(|(at, _)| &host[at..]);
+        // The domain of `a.b.c` is `.b.c` or `b.c`, and then `.c` or `c`.
+        let domains = host.match_indices('.').flat_map(|(at, _)| [&host[at..], &host[at + 1..]]);
         std::iter::once(host).chain(domains).find_map(|name| {
             let is_it = |(found, _): &&(Vec<String>, String)| {
                 found.len() == 2
@@ -180,9 +240,45 @@ mod tests {
         assert_eq!(conf.default_realm(), Some("A.B"));
         assert_eq!(conf.clock_skew_ms(), 60_000);
         assert_eq!(conf.all(&["realms", "A.B", "kdc"]).collect::<Vec<_>>(), ["one:88", "two"]);
-        for wrong in ["[realms]\n }", "[realms", "what"] {
+        for wrong in ["[realms]\n }", "[realms", "[realms]\nwhat"] {
             assert!(parse(wrong).is_err(), "{wrong}");
         }
+    }
+
+    #[test]
+    fn files_as_administrators_write_them() {
+        let conf = parse(
+            "Managed by the directory\n[LibDefaults]\ndefault_realm = 'A.B'\ndns_canonicalize_hostname = No\n\
+            [realms]\nA.B =\n{\nkdc = one:88, two three # the old one\n}\n\
+            [domain_realm]\nb.test = B\n.a.b.test = A.B\n[capaths]\nA.B = {\nX = Y\nX = Z\nC.B = .\n}",
+        )
+        .expect("it is right");
+        assert_eq!((conf.default_realm(), conf.completes_hosts()), (Some("A.B"), false));
+        assert_eq!(conf.kdcs("A.B"), ["one:88", "two", "three"]);
+        let realms = ["x.b.test", "x.a.b.test", "xb.test"].map(|host| conf.realm_of(host));
+        assert_eq!(realms, [Some("B"), Some("A.B"), None]);
+        for (from, to, between) in [
+            ("A.B", "X", &["Y", "Z"][..]),
+            ("A.B", "C.B", &[]),
+            ("D.A.B.C", "E.F.B.C", &["A.B.C", "B.C", "F.B.C"]),
+            ("D.A.B.C", "B.C", &["A.B.C"]),
+            ("B.C", "A.B.C", &[]),
+        ] {
+            assert_eq!(conf.realms_between(from, to), between, "{from} {to}");
+        }
+    }
+
+    #[test]
+    fn a_list_of_files_is_read_in_its_order() {
+        let folder = tempfile::tempdir().expect("there is room");
+        let path = |name: &str| folder.path().join(name).display().to_string();
+        fs::write(path("one"), b"# f\xfcr alle\n[libdefaults]\ndefault_realm = A")
+            .expect("there is room");
+        fs::write(path("two"), "[libdefaults]\ndefault_realm = B\nclockskew = 7")
+            .expect("there is room");
+        let mut conf = Krb5Conf::default();
+        conf.read_list(&["one", "missing", "two"].map(path).join(":")).expect("they are right");
+        assert_eq!((conf.default_realm(), conf.clock_skew_ms()), (Some("A"), 7000));
     }
 
     #[test]

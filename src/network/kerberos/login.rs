@@ -22,6 +22,7 @@ use super::principal::Principal;
 use super::{Lookup, Options, is_on, keytab_path, service_name};
 use crate::logging::Seldom;
 use crate::types::Millis;
+use crate::{blocking, host_name};
 
 /// The KDC shortens this to what it allows.
 const LIFETIME_MS: Millis = 24 * 3_600_000;
@@ -41,6 +42,8 @@ pub struct Login {
     service: String,
     conf: Krb5Conf,
     source: Source,
+    /// Asks the resolver for the full name of a host.
+    pub(super) full_name: fn(&str) -> Option<String>,
     renew_window: f64,
     /// How long to wait after a failed renewal, as long as the old ticket does.
     pause_ms: Millis,
@@ -53,6 +56,8 @@ pub struct Login {
 enum Source {
     Keytab(Principal, Keytab),
     Cache(Cache),
+    /// As in Java, the keytab serves whenever the cache has no valid ticket.
+    Both(Cache, Principal, Keytab),
 }
 
 /// The ticket cache of a user who runs `kinit`.
@@ -67,7 +72,8 @@ struct Cache {
 struct Tickets {
     /// The ticket for the KDC.
     granting: Option<Credential>,
-    services: HashMap<Principal, Credential>,
+    /// The tickets for the service, by its hosts.
+    services: HashMap<String, Credential>,
     /// No renewal before this time.
     paused_until_ms: Millis,
 }
@@ -86,6 +92,7 @@ impl Login {
             service,
             conf,
             source,
+            full_name: host_name::full_name,
             renew_window: window,
             pause_ms,
             tickets: Arc::default(),
@@ -153,15 +160,13 @@ impl Login {
     ) -> Result<Credential, String> {
         self.refresh(tickets, now_ms).await?;
         let Some(granting) = &tickets.granting else { return Err("there is no ticket".to_owned()) };
-        let realm = self.conf.realm_of(host).unwrap_or(&granting.client.realm);
-        let service = Principal::service(&self.service, host, realm);
-        let known = tickets.services.get(&service).filter(|ticket| now_ms < ticket.ends_at_ms);
+        let known = tickets.services.get(host).filter(|ticket| now_ms < ticket.ends_at_ms);
         if let Some(ticket) = known
             && (self.is_fresh(ticket, now_ms) || ticket.ends_at_ms >= granting.ends_at_ms)
         {
             return Ok(ticket.clone());
         }
-        let ticket = match (self.service_ticket(granting, &service, now_ms).await, known) {
+        let ticket = match (self.host_ticket(granting, host, now_ms).await, known) {
             (Ok(ticket), _) => ticket,
             (Err(error), Some(known)) => {
                 warn!("cannot renew a Kerberos ticket, which will end soon: {error}");
@@ -172,7 +177,7 @@ impl Login {
         if tickets.services.len() >= SERVICES_MAX {
             tickets.services.clear();
         }
-        tickets.services.insert(service, ticket.clone());
+        tickets.services.insert(host.to_owned(), ticket.clone());
         Ok(ticket)
     }
 
@@ -193,6 +198,10 @@ impl Login {
         let found = match &self.source {
             Source::Keytab(user, keytab) => self.log_in(user, keytab, now_ms).await,
             Source::Cache(cache) => self.read_cache(cache, now_ms).await,
+            Source::Both(cache, user, keytab) => match self.read_cache(cache, now_ms).await {
+                Ok(ticket) => Ok(ticket),
+                Err(_) => self.log_in(user, keytab, now_ms).await,
+            },
         };
         tickets.paused_until_ms = now_ms + self.pause_ms;
         match found {
@@ -229,12 +238,15 @@ impl Login {
             is_renewal: false,
         };
         let failed = |cause: String| format!("{user} cannot log in: {cause}");
-        match self.ask(&user.realm, &wish.login(None, now_ms), &keys).await.map_err(failed)? {
+        let unproven = wish.login(None, now_ms);
+        let of_kdc = match self.ask(&user.realm, &unproven, &keys).await.map_err(failed)? {
             Ok(ticket) => return Ok(ticket),
-            Err(refusal) if refusal.code == Refusal::PROOF_REQUIRED => {}
+            Err(refusal) if refusal.code == Refusal::PROOF_REQUIRED => refusal.encryptions,
             Err(refusal) => return Err(failed(refusal.to_string())),
-        }
-        let proven = wish.login(keys.first(), now_ms);
+        };
+        // A keytab may have types that the account has not. One attempt only: wrong proofs lock accounts.
+        let of_type = |number: &i64| keys.iter().find(|key| key.encryption().number() == *number);
+        let proven = wish.login(of_kdc.iter().find_map(of_type).or(keys.first()), now_ms);
         let reply = self.ask(&user.realm, &proven, &keys).await.map_err(failed)?;
         reply.map_err(|refusal| failed(refusal.to_string()))
     }
@@ -262,6 +274,48 @@ impl Login {
         }))
     }
 
+    /// Gets a ticket for the service on `host`, under the first of its names that a KDC knows.
+    async fn host_ticket(
+        &self,
+        granting: &Credential,
+        host: &str,
+        now_ms: Millis,
+    ) -> Result<Credential, String> {
+        let mut errors = Vec::new();
+        for service in self.names_of_service(host, &granting.client.realm).await {
+            match self.service_ticket(granting, &service, now_ms).await {
+                Ok(ticket) => return Ok(ticket),
+                Err(error) => errors.push(error),
+            }
+        }
+        Err(errors.join("; "))
+    }
+
+    /// The principals that the service on `host` may have. The first is Java's: with the host's full name, in the realm
+    /// of that name or else in the default one. The others have the name as it was given, and the client's realm.
+    async fn names_of_service(&self, host: &str, own_realm: &str) -> Vec<Principal> {
+        let mut hosts = vec![host.to_owned()];
+        if self.conf.completes_hosts() {
+            let (full_name, short) = (self.full_name, host.to_owned());
+            let full = blocking::spawn_blocking(move || full_name(&short)).await.ok().flatten();
+            let full = full.map(|full| full.trim_end_matches('.').to_ascii_lowercase());
+            // Nobody vouches for the resolver's answers, so they may only add a domain.
+            if let Some(full) = full.filter(|full| full.starts_with(&format!("{host}."))) {
+                hosts.insert(0, full);
+            }
+        }
+        let mut names = Vec::new();
+        for host in &hosts {
+            let realms = match self.conf.realm_of(host) {
+                Some(realm) => [realm, realm],
+                None => [self.conf.default_realm().unwrap_or(own_realm), own_realm],
+            };
+            names.extend(realms.map(|realm| Principal::service(&self.service, host, realm)));
+        }
+        names.dedup();
+        names
+    }
+
     /// Gets a ticket for a service, from the KDC of its realm if that is another one.
     async fn service_ticket(
         &self,
@@ -271,15 +325,13 @@ impl Login {
     ) -> Result<Credential, String> {
         let mut service = service.clone();
         let mut granting = granting.clone();
+        let way = self.conf.realms_between(&granting.client.realm, &service.realm);
         for _ in 0..REALMS_MAX {
-            let realm = granting.granting_realm().unwrap_or_default();
-            let is_there = realm == service.realm;
-            let wanted = if is_there {
-                service.clone()
-            } else {
-                Principal::ticket_granting(&service.realm, realm)
+            let is_there = granting.granting_realm() == Some(service.realm.as_str());
+            let ticket = match is_there {
+                true => self.ticket(&granting, &service, false, now_ms).await?,
+                false => self.ticket_towards(&granting, &service.realm, &way, now_ms).await?,
             };
-            let ticket = self.ticket(&granting, &wanted, false, now_ms).await?;
             match ticket.granting_realm() {
                 // The KDC knows that the service belongs to another realm.
                 Some(other) if is_there => service.realm = other.to_owned(),
@@ -289,6 +341,29 @@ impl Login {
             granting = ticket;
         }
         Err(format!("no way leads to the realm of {service}"))
+    }
+
+    /// Gets a ticket for the KDC of `goal`, or else for that of a later realm on the `way` there.
+    async fn ticket_towards(
+        &self,
+        granting: &Credential,
+        goal: &str,
+        way: &[String],
+        now_ms: Millis,
+    ) -> Result<Credential, String> {
+        let here = granting.granting_realm().unwrap_or_default();
+        let direct =
+            self.ticket(granting, &Principal::ticket_granting(goal, here), false, now_ms).await;
+        if direct.is_err() {
+            let passed = way.iter().position(|realm| realm == here).map_or(0, |at| at + 1);
+            for realm in &way[passed..] {
+                let next = Principal::ticket_granting(realm, here);
+                if let Ok(ticket) = self.ticket(granting, &next, false, now_ms).await {
+                    return Ok(ticket);
+                }
+            }
+        }
+        direct
     }
 
     async fn ticket(
@@ -330,36 +405,40 @@ impl Login {
 
 impl Source {
     fn load(options: &Options, conf: &Krb5Conf) -> Result<Self, String> {
-        let has_keytab = is_on(options, "useKeyTab");
-        if is_on(options, "useTicketCache") {
-            let path = cache_path(options)?;
-            // As in Java, the keytab is for those who have not run kinit.
-            if path.exists() || !has_keytab {
-                let user = options.get("principal");
-                let user =
-                    user.map(|user| Principal::parse(user, conf.default_realm())).transpose()?;
-                return Ok(Self::Cache(Cache {
-                    path,
-                    may_renew: is_on(options, "renewTGT"),
-                    user,
-                }));
+        let cache = is_on(options, "useTicketCache").then(|| Cache::load(options, conf));
+        let keytab = is_on(options, "useKeyTab").then(|| keytab(options, conf));
+        match (cache, keytab) {
+            (Some(Ok(cache)), Some(Ok((user, keytab)))) => Ok(Self::Both(cache, user, keytab)),
+            (Some(Ok(cache)), Some(Err(_))) if cache.path.exists() => Ok(Self::Cache(cache)),
+            (_, Some(keytab)) => keytab.map(|(user, keytab)| Self::Keytab(user, keytab)),
+            (Some(cache), None) => cache.map(Self::Cache),
+            (None, None) => {
+                Err("Krb5LoginModule needs useKeyTab=true with keyTab and principal, or \
+                useTicketCache=true: nobody can be asked for a password"
+                    .to_owned())
             }
         }
-        if !has_keytab {
-            return Err("Krb5LoginModule needs useKeyTab=true with keyTab and principal, or useTicketCache=true: \
-                nobody can be asked for a password"
-                .to_owned());
-        }
-        let principal =
-            options.get("principal").ok_or("Krb5LoginModule needs the option principal")?;
-        let principal = Principal::parse(principal, conf.default_realm())?;
-        let path = keytab_path(options, conf);
-        let keytab = Keytab::load(Path::new(&path))?;
-        if keytab.keys(&principal).is_empty() {
-            return Err(format!("the keytab {path} has no key of {principal} that can be used"));
-        }
-        Ok(Self::Keytab(principal, keytab))
     }
+}
+
+impl Cache {
+    fn load(options: &Options, conf: &Krb5Conf) -> Result<Self, String> {
+        let user = options.get("principal");
+        let user = user.map(|user| Principal::parse(user, conf.default_realm())).transpose()?;
+        Ok(Self { path: cache_path(options)?, may_renew: is_on(options, "renewTGT"), user })
+    }
+}
+
+/// The user that the options name, with its keytab.
+fn keytab(options: &Options, conf: &Krb5Conf) -> Result<(Principal, Keytab), String> {
+    let principal = options.get("principal").ok_or("Krb5LoginModule needs the option principal")?;
+    let principal = Principal::parse(principal, conf.default_realm())?;
+    let path = keytab_path(options, conf);
+    let keytab = Keytab::load(Path::new(&path))?;
+    if keytab.keys(&principal).is_empty() {
+        return Err(format!("the keytab {path} has no key of {principal} that can be used"));
+    }
+    Ok((principal, keytab))
 }
 
 /// The path of the ticket cache that the options, the environment or the system name.

@@ -4,6 +4,10 @@ use std::fmt;
 
 use super::der::{self, Malformed, Reader, Result};
 
+/// The types of the names of users and of services.
+const USER: i64 = 1;
+const SERVICE: i64 = 2;
+
 /// A principal with its realm.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(super) struct Principal {
@@ -66,10 +70,15 @@ impl Principal {
 
     /// Writes the name without its realm.
     pub(super) fn write(&self) -> Vec<u8> {
-        /// The name types of users and of services.
-        const PRINCIPAL: i64 = 1;
-        const SERVICE: i64 = 2;
-        let kind = if self.parts.len() == 2 { SERVICE } else { PRINCIPAL };
+        self.write_as(if self.parts.len() == 2 { SERVICE } else { USER })
+    }
+
+    /// The same for a login. There a node is a user too, and Active Directory looks names up by their type.
+    pub(super) fn write_as_user(&self) -> Vec<u8> {
+        self.write_as(USER)
+    }
+
+    fn write_as(&self, kind: i64) -> Vec<u8> {
         let parts: Vec<_> = self.parts.iter().map(|part| der::text(part)).collect();
         der::sequence(&[der::field(0, &der::integer(kind)), der::field(1, &der::sequence(&parts))])
     }

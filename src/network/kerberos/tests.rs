@@ -2,6 +2,7 @@
 
 // The client's side, with recorded replies of a real KDC.
 mod client;
+mod sites;
 
 use std::io::Write;
 

@@ -46,8 +46,10 @@ fn recording() -> Recording {
 fn login(folder: &tempfile::TempDir, recording: &Recording, port: u16) -> Arc<Login> {
     let path = |name: &str| folder.path().join(name).display().to_string();
     std::fs::write(path("keytab"), &recording.client_keytab).expect("there is room");
+    // A question to the resolver would draw from the seed of the recording.
     let conf = format!(
-        "[libdefaults]\ndefault_realm = TEST.VLTAVA\n[realms]\nTEST.VLTAVA = {{\nkdc = 127.0.0.1:{port}\n}}\n"
+        "[libdefaults]\ndefault_realm = TEST.VLTAVA\ndns_canonicalize_hostname = false\n\
+         [realms]\nTEST.VLTAVA = {{\nkdc = 127.0.0.1:{port}\n}}\n"
     );
     std::fs::write(path("krb5.conf"), conf).expect("there is room");
     let options = [("useKeyTab", "true"), ("keyTab", &path("keytab")), ("principal", "alice")];
