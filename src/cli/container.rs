@@ -2,18 +2,21 @@
 
 use std::io::Write;
 use std::net::{TcpListener, ToSocketAddrs};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
+
+use rustix::fs::{Access, Mode};
 
 use super::argparse::{Parsed, Program, Stop};
 use super::{complain, server};
 use crate::clock::Clock;
 use crate::config::{Config, resolve_references};
-use crate::container::{self, Image, Start};
+use crate::container::{self, Image, Map, Start};
 use crate::error::Error;
 use crate::log::files::disk::Disk;
 use crate::logging;
 use crate::node::format::{Request, format_with_users, parse_voters, stored_cluster};
+use crate::types::Uuid;
 
 const CONTAINER: Program =
     Program { name: "vltava container", help: include_str!("usage/container.txt"), commands: &[] };
@@ -53,8 +56,19 @@ fn prepare(image: Option<Image>, parsed: &Parsed) -> Result<Option<(Config, Logg
     let variables = server::variables()?;
     let image = image.unwrap_or_else(|| Image::of(&variables));
     let read = |path: &str| std::fs::read(path).ok();
-    let mut start = container::start(image, &variables, &read).map_err(Error::Config)?;
-    let written = write(image, &start);
+    let secret = Uuid::random().to_string();
+    let mut start = container::start(image, &variables, &read, &secret).map_err(Error::Config)?;
+    share_with_group();
+    let own = Path::new(image.own_folder());
+    if let Some(mounted) = image.mounted_folder(&variables) {
+        link(Path::new(mounted), own, &mut start.warnings);
+    }
+    let written = write(Path::new(image.written_file()), &start.settings).and_then(|()| {
+        let Some(tools) = &start.tools else { return Ok(()) };
+        let paths = ["producer.properties", "consumer.properties"].map(|name| own.join(name));
+        // A file that is there may be the user's own.
+        paths.iter().filter(|path| !path.exists()).try_for_each(|path| write(path, tools))
+    });
     if parsed.has("configure") {
         return written.map(|()| None);
     }
@@ -65,17 +79,63 @@ fn prepare(image: Option<Image>, parsed: &Parsed) -> Result<Option<(Config, Logg
         complain(&format!("vltava container: {warning}\n"));
     }
     let config = Config::from_map(start.settings.clone())?;
+    for hint in config.log_dirs().iter().filter_map(|folder| hint_at_owner(folder)) {
+        complain(&format!("vltava container: {hint}\n"));
+    }
     format(image, &config, &start)?;
     Ok(Some((config, start.loggers)))
 }
 
-/// Writes the settings to the file where the image has them, readable for its user alone.
-fn write(image: Image, start: &Start) -> Result<(), Error> {
-    let path = Path::new(image.written_file());
+/// Lets group 0 write all new files. Images and platforms differ in the id of their user, and agree on this group.
+fn share_with_group() {
+    use rustix::process::{getegid, geteuid, umask};
+    if getegid().is_root() && !geteuid().is_root() {
+        umask(umask(Mode::WOTH) - Mode::WGRP);
+    }
+}
+
+/// The way out, if the data in `folder` belongs to another user and cannot be written.
+fn hint_at_owner(folder: &Path) -> Option<String> {
+    let paths = ["", ".lock", "__cluster_metadata-0"].map(|name| folder.join(name));
+    let is_refused =
+        |path: &Path| rustix::fs::access(path, Access::WRITE_OK) == Err(rustix::io::Errno::ACCESS);
+    let path = paths.iter().find(|path| is_refused(path))?;
+    let (owner, own) = (path.metadata().ok()?.uid(), rustix::process::getuid().as_raw());
+    Some(format!(
+        "{} belongs to the user {owner}, and the container runs as {own}: set `user: \"{owner}\"` in the Compose file, \
+         or give the volume to {own}",
+        path.display()
+    ))
+}
+
+/// Has the user's files appear in the image's own folder, where settings may name them. The images copy them; links let
+/// renewed certificates count.
+fn link(mounted: &Path, own: &Path, warnings: &mut Vec<String>) {
+    for entry in std::fs::read_dir(mounted).into_iter().flatten().flatten() {
+        let (name, path) = (entry.file_name(), entry.path());
+        let place = own.join(&name);
+        // Kubernetes keeps the versions of mounted files in folders that begin with dots.
+        if name == "server.properties" || name.as_encoded_bytes().starts_with(b".") {
+            continue;
+        }
+        match place.symlink_metadata() {
+            Ok(there) if there.is_dir() => link(&path, &place, warnings),
+            Ok(_) => {}
+            Err(_) => {
+                if let Err(error) = std::os::unix::fs::symlink(&path, &place) {
+                    warnings.push(format!("{} cannot be made: {error}", place.display()));
+                }
+            }
+        }
+    }
+}
+
+/// Writes settings to a file, readable for its user alone.
+fn write(path: &Path, settings: &Map) -> Result<(), Error> {
     let mut options = std::fs::OpenOptions::new();
     let file = options.write(true).create(true).truncate(true).mode(0o600).open(path);
     let written =
-        file.and_then(|mut file| file.write_all(container::properties(&start.settings).as_bytes()));
+        file.and_then(|mut file| file.write_all(container::properties(settings).as_bytes()));
     written.map_err(Error::io(format!("{} cannot be written", path.display())))
 }
 
@@ -159,6 +219,24 @@ fn filter(loggers: &Loggers) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn mounted_files_appear_in_the_images_folder() {
+        let root = tempfile::tempdir().expect("there is room");
+        let path = |name: &str| root.path().join(name);
+        for folder in ["mounted/certs", "own/certs"] {
+            std::fs::create_dir_all(path(folder)).expect("there is room");
+        }
+        for file in ["mounted/certs/key", "mounted/kept", "mounted/server.properties", "own/kept"] {
+            std::fs::write(path(file), file).expect("there is room");
+        }
+        let mut warnings = Vec::new();
+        link(&path("mounted"), &path("own"), &mut warnings);
+        let found = ["own/certs/key", "own/kept", "own/server.properties"]
+            .map(|file| std::fs::read_to_string(path(file)).unwrap_or_default());
+        assert_eq!(found, ["mounted/certs/key", "own/kept", ""]);
+        assert_eq!(warnings, [""; 0]);
+    }
 
     #[test]
     fn a_controller_that_is_told_of_another_is_not_alone() {

@@ -3,19 +3,21 @@
 //! Three images have set the habits of Compose files: `apache/kafka`, `confluentinc/cp-kafka`, and `bitnami/kafka`,
 //! whose variables begin with `KAFKA_CFG_`. A file that was written for one of them starts a node here too.
 //!
-//! Read [`start`] first. `listeners` completes what the images derive, `protection` finds certificates and users.
+//! Read [`start`] first. `listeners` completes what the images derive, `protection` finds certificates, and
+//! `logins` users.
 //!
 //! Pure: the environment is handed in, and so is the function that reads files. A password is only ever a setting, and
 //! in no message.
 
 mod listeners;
+mod logins;
 mod protection;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
 
-use crate::config::{parse_properties, settings_in_container};
+use crate::config::{JAAS_FILE, parse_properties, settings_in_container};
 
 /// Settings, or variables, by name.
 pub type Map = BTreeMap<String, String>;
@@ -63,6 +65,24 @@ impl Image {
         }
     }
 
+    /// The folder of that file.
+    pub const fn own_folder(self) -> &'static str {
+        match self {
+            Self::Apache => "/opt/kafka/config",
+            Self::Confluent => "/etc/kafka",
+            Self::Bitnami => "/opt/bitnami/kafka/config",
+        }
+    }
+
+    /// The folder for files of the user's own, which the image copies to its own folder.
+    pub fn mounted_folder(self, variables: &Map) -> Option<&str> {
+        match self {
+            Self::Apache => Some("/mnt/shared/config"),
+            Self::Confluent => None,
+            Self::Bitnami => Some(bitnamis_mounted_folder(variables)),
+        }
+    }
+
     /// The folder of the volume with the data.
     const fn data(self) -> &'static str {
         match self {
@@ -82,6 +102,8 @@ impl Image {
 pub struct Start {
     /// The settings of the node.
     pub settings: Map,
+    /// The settings of tools in the container, where the image writes any.
+    pub tools: Option<Map>,
     /// The id that the cluster must have.
     pub cluster_id: Option<String>,
     /// The id that a new cluster gets otherwise.
@@ -100,42 +122,65 @@ pub struct Start {
 const CLUSTER_ID: &str = "5L6g3nShT-eMCtK--X86sw";
 
 /// Settings of a node that is told nothing of a cluster. Those of listeners are in `listeners`.
-const SINGLE: [(&str, &str); 9] = [
+const SINGLE: [(&str, &str); 4] = [
     ("controller.listener.names", "CONTROLLER"),
     ("controller.quorum.bootstrap.servers", "localhost:9093"),
     ("inter.broker.listener.name", "PLAINTEXT"),
-    ("offsets.topic.replication.factor", "1"),
     ("process.roles", "broker,controller"),
+];
+
+/// Settings of Kafka's own `server.properties` that are not the defaults. `bitnami/kafka` begins with that file, and
+/// `apache/kafka` if it is told nothing.
+const PACKAGED: [(&str, &str); 5] = [
+    ("offsets.topic.replication.factor", "1"),
     ("share.coordinator.state.topic.min.isr", "1"),
     ("share.coordinator.state.topic.replication.factor", "1"),
     ("transaction.state.log.min.isr", "1"),
     ("transaction.state.log.replication.factor", "1"),
 ];
 
-/// The start of a node from the environment and the files of a container of this image.
+/// Names that `bitnami/kafka` still takes, each with today's.
+const OLD_NAMES: [(&str, &str); 6] = [
+    ("KAFKA_BROKER_PASSWORD", "KAFKA_CLIENT_PASSWORDS"),
+    ("KAFKA_BROKER_USER", "KAFKA_CLIENT_USERS"),
+    ("KAFKA_CLIENT_LISTENER", "KAFKA_CLIENT_LISTENER_NAME"),
+    ("KAFKA_LOGS_DIRS", "KAFKA_CFG_LOG_DIRS"),
+    ("KAFKA_MAX_MESSAGE_BYTES", "KAFKA_CFG_MESSAGE_MAX_BYTES"),
+    ("KAFKA_SEGMENT_BYTES", "KAFKA_CFG_LOG_SEGMENT_BYTES"),
+];
+
+/// The start of a node from the environment and the files of a container of this image. `secret` is random: a node that
+/// only logs in to itself has it as its password.
 ///
 /// # Errors
 /// They name the variables that are missing or wrong.
-pub fn start(image: Image, variables: &Map, read: Read<'_>) -> Result<Start, String> {
+pub fn start(image: Image, variables: &Map, read: Read<'_>, secret: &str) -> Result<Start, String> {
     let variables = &prepared(image, variables, read)?;
     let mut start = Start { loggers: loggers(variables), ..Start::default() };
+    let filled = |name: &str| variables.get(name).filter(|id| !id.is_empty()).cloned();
+    start.initial_controllers = filled("KAFKA_INITIAL_CONTROLLERS");
     let file = mounted(image, variables, read)?;
     if let Some(file) = file.clone().filter(|_| image == Image::Bitnami) {
         // There a file of one's own turns all variables off.
         start.settings = file;
+        find_jaas_file(variables, &mut start.settings, read);
     } else {
         let file = file.unwrap_or_default();
         let (named, warnings) = settings_in_container(variables, &file);
         start.settings = file.into_iter().chain(named).collect();
         start.warnings = warnings;
         fill(image, &mut start.settings)?;
-        protection::add(image, variables, &mut start, read)?;
+        protection::add(image, variables, &mut start.settings, read)?;
+        if image == Image::Bitnami {
+            add_packaged(&mut start);
+            find_jaas_file(variables, &mut start.settings, read);
+            logins::add(variables, secret, &mut start)?;
+            start.tools = Some(logins::of_tools(variables, &start.settings));
+        }
     }
     if !start.settings.contains_key("log.dir") {
-        start.settings.entry("log.dirs".to_owned()).or_insert_with(|| image.data().to_owned());
+        start.settings.entry("log.dirs".to_owned()).or_insert_with(|| data(image, read).to_owned());
     }
-    let filled = |name: &str| variables.get(name).filter(|id| !id.is_empty()).cloned();
-    start.initial_controllers = filled("KAFKA_INITIAL_CONTROLLERS");
     (start.cluster_id, start.new_cluster_id) = match image {
         Image::Apache => (filled("CLUSTER_ID"), Some(CLUSTER_ID.to_owned())),
         Image::Confluent => (filled("CLUSTER_ID"), None),
@@ -144,6 +189,57 @@ pub fn start(image: Image, variables: &Map, read: Read<'_>) -> Result<Start, Str
         }
     };
     Ok(start)
+}
+
+/// The folder of the data. `apache/kafka` has it below `/tmp`, and people mount their volumes there.
+fn data(image: Image, read: Read<'_>) -> &'static str {
+    let others: &[&str] =
+        if image == Image::Apache { &["/tmp/kraft-combined-logs", "/tmp/kafka-logs"] } else { &[] };
+    let mut folders = std::iter::once(image.data()).chain(others.iter().copied());
+    folders
+        .find(|folder| read(&format!("{folder}/meta.properties")).is_some())
+        .unwrap_or(image.data())
+}
+
+/// Adds the settings of Kafka's own file, and warns of them where they put a cluster's data on one node.
+fn add_packaged(start: &mut Start) {
+    let mut single = Vec::new();
+    for (name, value) in PACKAGED {
+        if !start.settings.contains_key(name) && name.ends_with("factor") {
+            single.push(name);
+        }
+        protection::insert(&mut start.settings, name, value);
+    }
+    if !single.is_empty() && !is_only_controller(start) {
+        let names = single.join(", ");
+        start
+            .warnings
+            .push(format!("as in bitnami/kafka, these are 1 unless they are set: {names}"));
+    }
+}
+
+/// Whether the node is a controller, and knows of no other.
+fn is_only_controller(start: &Start) -> bool {
+    let settings = &start.settings;
+    let has = |name: &str, part: &str| settings.get(name).is_some_and(|value| value.contains(part));
+    has("process.roles", "controller")
+        && !start.initial_controllers.as_ref().is_some_and(|all| all.contains(','))
+        && !has("controller.quorum.voters", ",")
+        && !has("controller.quorum.bootstrap.servers", ",")
+        && !has("controller.quorum.auto.join.enable", "true")
+}
+
+fn bitnamis_mounted_folder(variables: &Map) -> &str {
+    protection::value(variables, "KAFKA_MOUNTED_CONF_DIR").unwrap_or("/bitnami/kafka/config")
+}
+
+/// `bitnami/kafka` takes its users from `kafka_jaas.conf`, if there is such a file.
+fn find_jaas_file(variables: &Map, settings: &mut Map, read: Read<'_>) {
+    let folders = [bitnamis_mounted_folder(variables), Image::Bitnami.own_folder()];
+    let mut paths = folders.into_iter().map(|folder| format!("{folder}/kafka_jaas.conf"));
+    if let Some(path) = paths.find(|path| read(path).is_some()) {
+        settings.insert(JAAS_FILE.to_owned(), path);
+    }
 }
 
 /// The variables under the names by which the settings are looked for.
@@ -158,6 +254,9 @@ fn prepared(image: Image, variables: &Map, read: Read<'_>) -> Result<Map, String
         };
         let bytes = read(path).ok_or_else(|| format!("{name}: {path} cannot be read"))?;
         prepared.insert(base.to_owned(), text(&bytes));
+    }
+    for (old, new) in OLD_NAMES {
+        prepared.extend(prepared.get(old).cloned().map(|value| (new.to_owned(), value)));
     }
     for (name, value) in prepared.clone() {
         // The older names without CFG win.
@@ -194,11 +293,7 @@ fn text(bytes: &[u8]) -> String {
 
 /// The settings of a file that the user has put into the container.
 fn mounted(image: Image, variables: &Map, read: Read<'_>) -> Result<Option<Map>, String> {
-    let folder = match image {
-        Image::Apache => "/mnt/shared/config",
-        Image::Confluent => return Ok(None),
-        Image::Bitnami => protection::mounted_folder(variables),
-    };
+    let Some(folder) = image.mounted_folder(variables) else { return Ok(None) };
     let path = format!("{folder}/server.properties");
     let Some(bytes) = read(&path) else { return Ok(None) };
     let settings = parse_properties(&bytes).map_err(|why| format!("{path}: {why}"))?;
@@ -221,7 +316,7 @@ fn fill(image: Image, settings: &mut Map) -> Result<(), String> {
     }
     if image == Image::Apache && !has(settings, "process.roles") {
         listeners::of_single(settings);
-        for (name, value) in SINGLE {
+        for (name, value) in SINGLE.into_iter().chain(PACKAGED) {
             settings.entry(name.to_owned()).or_insert_with(|| value.to_owned());
         }
         if !has(settings, "broker.id") {

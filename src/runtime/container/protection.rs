@@ -1,32 +1,29 @@
-//! Certificates and users of a container, found by the rules of each image. Settings that are given win.
+//! Certificates of a container, found by the rules of each image. Settings that are given win.
 
-use super::{Image, Map, Read, Start, text};
+use super::{Image, Map, Read, text};
 
-/// Adds the settings that protect the listeners.
+/// Adds the settings of TLS.
 pub(super) fn add(
     image: Image,
     variables: &Map,
-    start: &mut Start,
+    settings: &mut Map,
     read: Read<'_>,
 ) -> Result<(), String> {
     if image != Image::Bitnami {
-        return secrets(variables, &mut start.settings, read);
+        return secrets(variables, settings, read);
     }
-    let protocols = protocols(&start.settings);
+    let protocols = protocols(settings, &[]);
     if protocols.iter().any(|(_, protocol)| protocol.ends_with("SSL")) {
-        certificates(variables, &protocols, &mut start.settings, read)?;
-    }
-    if protocols.iter().any(|(_, protocol)| protocol.starts_with("SASL")) {
-        logins(variables, &protocols, start, read)?;
+        certificates(variables, &protocols, settings, read)?;
     }
     Ok(())
 }
 
-fn insert(settings: &mut Map, name: impl Into<String>, value: impl Into<String>) {
+pub(super) fn insert(settings: &mut Map, name: impl Into<String>, value: impl Into<String>) {
     settings.entry(name.into()).or_insert_with(|| value.into());
 }
 
-fn value<'a>(variables: &'a Map, name: &str) -> Option<&'a str> {
+pub(super) fn value<'a>(variables: &'a Map, name: &str) -> Option<&'a str> {
     variables.get(name).map(String::as_str).filter(|value| !value.is_empty())
 }
 
@@ -58,15 +55,8 @@ fn secrets(variables: &Map, settings: &mut Map, read: Read<'_>) -> Result<(), St
     Ok(())
 }
 
-/// The folder for files of the user's own in `bitnami/kafka`.
-pub(super) fn mounted_folder(variables: &Map) -> &str {
-    value(variables, "KAFKA_MOUNTED_CONF_DIR").unwrap_or("/bitnami/kafka/config")
-}
-
-const OWN_FOLDER: &str = "/opt/bitnami/kafka/config";
-
-/// Each listener with its protocol, in capitals.
-fn protocols(settings: &Map) -> Vec<(String, String)> {
+/// Each listener of this node, and each of `others`, with its protocol, in capitals.
+pub(super) fn protocols(settings: &Map, others: &[&str]) -> Vec<(String, String)> {
     const USUAL: &str =
         "PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT,SASL_SSL:SASL_SSL";
     let map = settings.get("listener.security.protocol.map").map_or(USUAL, String::as_str);
@@ -75,7 +65,7 @@ fn protocols(settings: &Map) -> Vec<(String, String)> {
     let entries = entries.map(|(name, protocol)| (name.to_uppercase(), protocol.to_uppercase()));
     let is_used =
         |name: &str| listeners.split(',').any(|it| it.trim().starts_with(&format!("{name}://")));
-    entries.filter(|(name, _)| is_used(name)).collect()
+    entries.filter(|(name, _)| is_used(name) || others.contains(&name.as_str())).collect()
 }
 
 fn certificates(
@@ -86,7 +76,8 @@ fn certificates(
 ) -> Result<(), String> {
     let is_pem = value(variables, "KAFKA_TLS_TYPE").is_some_and(|kind| kind == "PEM");
     let ending = if is_pem { "pem" } else { "jks" };
-    let folders = [OWN_FOLDER, mounted_folder(variables)].map(|folder| format!("{folder}/certs"));
+    let folders = [Image::Bitnami.own_folder(), super::bitnamis_mounted_folder(variables)];
+    let folders = folders.map(|folder| format!("{folder}/certs"));
     let find = |file: &str| {
         let mut paths = folders.iter().map(|folder| format!("{folder}/{file}"));
         paths.find_map(|path| Some((read(&path)?, path)))
@@ -128,100 +119,4 @@ fn certificates(
         }
     }
     Ok(())
-}
-
-/// A user with a password.
-type User = (String, String);
-
-/// The user by whom nodes log in to each other, if there is a password.
-fn node_user(variables: &Map, role: &str, usual: &str) -> Option<User> {
-    let password = value(variables, &format!("KAFKA_{role}_PASSWORD"))?;
-    let name = value(variables, &format!("KAFKA_{role}_USER")).unwrap_or(usual);
-    Some((name.to_owned(), password.to_owned()))
-}
-
-fn clients(variables: &Map) -> Result<Vec<User>, String> {
-    let list = |name: &str| {
-        let all = value(variables, name).unwrap_or_default().split([',', ';']).map(str::trim);
-        all.filter(|one| !one.is_empty()).map(str::to_owned).collect::<Vec<_>>()
-    };
-    let (names, passwords) = (list("KAFKA_CLIENT_USERS"), list("KAFKA_CLIENT_PASSWORDS"));
-    if names.len() != passwords.len() {
-        let (names, passwords) = (names.len(), passwords.len());
-        return Err(format!(
-            "KAFKA_CLIENT_USERS has {names} users, and KAFKA_CLIENT_PASSWORDS {passwords} passwords"
-        ));
-    }
-    Ok(names.into_iter().zip(passwords).collect())
-}
-
-fn logins(
-    variables: &Map,
-    protocols: &[(String, String)],
-    start: &mut Start,
-    read: Read<'_>,
-) -> Result<(), String> {
-    const ALL: &str = "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512";
-    let settings = &mut start.settings;
-    insert(settings, "sasl.enabled.mechanisms", ALL);
-    let text = |settings: &Map, name: &str| settings.get(name).cloned().unwrap_or_default();
-    let enabled = text(settings, "sasl.enabled.mechanisms");
-    let enabled: Vec<&str> = enabled.split(',').map(str::trim).collect();
-    let clients = clients(variables)?;
-    let between_brokers = node_user(variables, "INTER_BROKER", "user");
-    let to_controllers = node_user(variables, "CONTROLLER", "controller_user");
-    let (brokers, controllers) =
-        (text(settings, "inter.broker.listener.name"), text(settings, "controller.listener.names"));
-    let has_file = read(&format!("{OWN_FOLDER}/kafka_jaas.conf")).is_some();
-    for (listener, _) in protocols.iter().filter(|(_, protocol)| protocol.starts_with("SASL")) {
-        let prefix = format!("listener.name.{}", listener.to_lowercase());
-        let is_controllers =
-            controllers.split(',').any(|it| it.trim().eq_ignore_ascii_case(listener));
-        let own = match (is_controllers, listener.eq_ignore_ascii_case(&brokers)) {
-            (true, _) => to_controllers.as_ref(),
-            (false, true) => between_brokers.as_ref(),
-            (false, false) => None,
-        };
-        let only = text(settings, "sasl.mechanism.controller.protocol");
-        let mechanisms = if is_controllers && !only.is_empty() {
-            insert(settings, format!("{prefix}.sasl.enabled.mechanisms"), only.clone());
-            vec![&*only]
-        } else {
-            enabled.clone()
-        };
-        for mechanism in mechanisms.into_iter().filter(|_| !has_file) {
-            let users = if is_controllers { &[][..] } else { &clients[..] };
-            if let Some(module) = module(mechanism, own, users) {
-                let name = format!("{prefix}.{}.sasl.jaas.config", mechanism.to_lowercase());
-                insert(settings, name, module);
-            }
-        }
-    }
-    for mechanism in enabled.iter().filter(|name| name.starts_with("SCRAM")) {
-        for (name, password) in clients.iter().chain(&between_brokers).chain(&to_controllers) {
-            start.users.push(format!("{mechanism}=[name={name},password={password}]"));
-        }
-    }
-    Ok(())
-}
-
-/// The login module of a mechanism: the node's own user, and for PLAIN all that may log in.
-fn module(mechanism: &str, own: Option<&User>, users: &[User]) -> Option<String> {
-    const PACKAGE: &str = "org.apache.kafka.common.security";
-    let class = match mechanism {
-        "PLAIN" => "plain.PlainLoginModule",
-        name if name.starts_with("SCRAM") => "scram.ScramLoginModule",
-        _ => return None,
-    };
-    let quoted = |text: &str| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""));
-    let mut module = format!("{PACKAGE}.{class} required");
-    if let Some((name, password)) = own {
-        module += &format!(" username={} password={}", quoted(name), quoted(password));
-    }
-    if mechanism == "PLAIN" {
-        for (name, password) in users.iter().chain(own) {
-            module += &format!(" user_{name}={}", quoted(password));
-        }
-    }
-    Some(module + ";")
 }

@@ -2,6 +2,7 @@
 //!
 //! A case begins with `#`, its image and a title. Then come variables, files (`@PATH=TEXT`, `\n` is a line end) and
 //! the outcome: `> key=value` is a setting, `> -key` one that is not there, `! text` a part of the error.
+//! `> WARNING=text` is a part of a warning, and `> TOOLS=key=value` a setting of the tools.
 
 use super::*;
 use crate::config::Config;
@@ -47,7 +48,7 @@ fn image_of(title: &str) -> Image {
 
 fn run(case: &Case) -> Result<Start, String> {
     let read = |path: &str| case.files.get(path).map(|text| text.clone().into_bytes());
-    start(image_of(&case.title), &case.variables, &read)
+    start(image_of(&case.title), &case.variables, &read, "random")
 }
 
 #[test]
@@ -74,6 +75,13 @@ fn every_environment_means_what_it_means_to_its_image() {
                 }
                 (None, Some(("USER", user))) => {
                     assert!(started.users.iter().any(|it| it == user), "{title}: {user}")
+                }
+                (None, Some(("WARNING", text))) => {
+                    assert!(started.warnings.iter().any(|it| it.contains(text)), "{title}: {text}")
+                }
+                (None, Some(("TOOLS", line))) => {
+                    let tools = started.tools.as_ref().map(properties).unwrap_or_default();
+                    assert!(tools.lines().any(|it| it == line), "{title}: {tools}");
                 }
                 (None, Some((key, value))) => {
                     let found = started.settings.get(key).map(String::as_str);
