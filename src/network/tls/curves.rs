@@ -63,7 +63,7 @@ fn padded(number: &[u8], length: usize) -> Option<Vec<u8>> {
 }
 
 /// Whether the owner of a point of P-521 has signed a message, in the form that signed tokens call ES512.
-pub fn is_es512_signature(point: &[u8], message: &[u8], signature: &[u8]) -> bool {
+pub(crate) fn is_es512_signature(point: &[u8], message: &[u8], signature: &[u8]) -> bool {
     Curve::P521.has_signed(point, digest::digest(&SHA512, message).as_ref(), signature)
 }
 

@@ -39,7 +39,7 @@ mod tests;
 
 pub use cause::{Cause, cause, explain};
 pub use client::Client;
-pub use curves::is_es512_signature;
+pub(crate) use curves::is_es512_signature;
 pub use server::{Ending, Server};
 
 /// The private key in a PEM text, decrypted by `password` if it is encrypted.
