@@ -16,6 +16,7 @@ mod constraints;
 mod curves;
 mod host;
 mod identity;
+mod java_trust;
 mod jks;
 mod name;
 mod password;

@@ -253,7 +253,11 @@ pub(super) fn trust(
     files: &mut Files,
     clock: &Clock,
 ) -> Result<Trust, String> {
-    let certificates = match store::trusted(settings, files)? {
+    let named = match store::trusted(settings, files)? {
+        None => super::java_trust::trusted(&crate::config::java_switch, files)?,
+        named => named,
+    };
+    let certificates = match named {
         Some(certificates) => certificates,
         None => {
             let found =

@@ -1,7 +1,7 @@
 //! Environment variables to settings, by the conventions of the images people use, and which of them hold beside a
 //! file.
 //!
-//! The variables are handed in, except for the switches of [`java_switch`].
+//! The variables are handed in.
 //!
 //! | variable | in a container | elsewhere |
 //! |---|---|---|
@@ -23,36 +23,6 @@ const OWN_PREFIX: &str = "VLTAVA_";
 
 /// The switch with the path of a JAAS file. It is a setting too, for containers that find the file by themselves.
 pub const JAAS_FILE: &str = "java.security.auth.login.config";
-
-/// The variables whose switches reach the Java VM of Kafka, the earlier ones winning over the later.
-const SWITCHES: [&str; 8] = [
-    "_JAVA_OPTIONS",
-    "EXTRA_ARGS",
-    "KAFKA_OPTS",
-    "KAFKA_JMX_OPTS",
-    "KAFKA_JVM_PERFORMANCE_OPTS",
-    "KAFKA_HEAP_OPTS",
-    "JDK_JAVA_OPTIONS",
-    "JAVA_TOOL_OPTIONS",
-];
-
-/// The switch `-DNAME=VALUE` that `KAFKA_OPTS` or a variable like it gives to the Java VM of Kafka. Guides set a few of
-/// them, which have a meaning here too.
-pub fn java_switch(name: &str) -> Option<String> {
-    SWITCHES
-        .into_iter()
-        .filter_map(|variable| std::env::var(variable).ok())
-        .find_map(|it| switch_in(&it, name))
-}
-
-fn switch_in(switches: &str, name: &str) -> Option<String> {
-    let value = |word: &str| {
-        let value = word.strip_prefix("-D")?.strip_prefix(name)?.strip_prefix('=')?;
-        Some(value.trim_matches(['"', '\'']).to_owned())
-    };
-    // Java takes the last one.
-    switches.split_whitespace().rev().find_map(value)
-}
 
 /// The settings that the environment adds to those of the file or replaces there, with remarks on each of them.
 pub(super) fn settings(

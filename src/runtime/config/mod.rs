@@ -35,6 +35,7 @@ mod check;
 pub mod describe;
 pub mod dynamic;
 mod environment;
+mod java_switches;
 pub mod keys;
 mod listener;
 mod log_config;
@@ -47,7 +48,8 @@ mod source;
 mod testing;
 mod value;
 
-pub use environment::{JAAS_FILE, java_switch, settings_in_container};
+pub use environment::{JAAS_FILE, settings_in_container};
+pub use java_switches::java_switch;
 pub use listener::{Listener, SecurityProtocol, Voter};
 pub use log_config::{
     Compression, LogConfig, NO_MASTER_KEYS, TimestampType, master_key, validate_topic_values,

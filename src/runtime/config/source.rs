@@ -10,7 +10,7 @@ use ::config::{ConfigError, Map, Source, Value, ValueKind};
 
 use super::properties::parse_properties;
 use super::server::{Config, Remarks, invalid_values};
-use super::{environment, providers};
+use super::{environment, java_switches, providers};
 use crate::error::Error;
 
 /// The one table that every layer fills.
@@ -102,6 +102,7 @@ impl Sources<'_> {
             .map_err(|error| Error::Config(error.to_string()))?;
         let warnings = providers::resolve(&mut settings, &self.variables).map_err(Error::Config)?;
         remarks.warnings.extend(warnings);
+        remarks.warnings.extend(java_switches::ignored(&self.variables));
         Ok((settings, remarks))
     }
 }

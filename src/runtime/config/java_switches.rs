@@ -1,0 +1,114 @@
+//! The switches `-DNAME=VALUE` that variables such as `KAFKA_OPTS` give to the Java VM of Kafka. Some have the same
+//! meaning here. Those that would change how Kafka connects or whom it trusts, and do nothing here, are reported.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The variables that reach the VM through Kafka's scripts or Java itself. The first one with a switch wins.
+const VARIABLES: [&str; 8] = [
+    "_JAVA_OPTIONS",
+    "EXTRA_ARGS",
+    "KAFKA_OPTS",
+    "KAFKA_JMX_OPTS",
+    "KAFKA_JVM_PERFORMANCE_OPTS",
+    "KAFKA_HEAP_OPTS",
+    "JDK_JAVA_OPTIONS",
+    "JAVA_TOOL_OPTIONS",
+];
+
+/// The beginnings of the switches that are reported. Others concern the VM itself, its log, or agents.
+const FAMILIES: [&str; 15] = [
+    "com.sun.net.",
+    "com.sun.security.",
+    "http.",
+    "https.",
+    "java.net.",
+    "java.security.",
+    "javax.net.",
+    "javax.security.",
+    "jdk.",
+    "jsse.",
+    "networkaddress.",
+    "org.apache.kafka.",
+    "socksProxy",
+    "sun.net.",
+    "sun.security.",
+];
+
+/// The switches of these families that are read here, or whose usual wish is met without them.
+const HEEDED: [&str; 18] = [
+    "http.nonProxyHosts",
+    "http.proxyHost",
+    "http.proxyPort",
+    "https.proxyHost",
+    "https.proxyPort",
+    // IPv4 comes first anyway.
+    "java.net.preferIPv4Stack",
+    "java.security.auth.login.config",
+    // Random numbers come from the system.
+    "java.security.egd",
+    "java.security.krb5.conf",
+    "java.security.krb5.kdc",
+    "java.security.krb5.realm",
+    "javax.net.ssl.trustStore",
+    "javax.net.ssl.trustStorePassword",
+    "javax.net.ssl.trustStoreType",
+    // Names are looked up for each connection.
+    "networkaddress.cache.ttl",
+    "sun.net.inetaddr.ttl",
+    "org.apache.kafka.sasl.oauthbearer.allowed.files",
+    "org.apache.kafka.sasl.oauthbearer.allowed.urls",
+];
+
+/// The value of a switch in the environment of this process.
+pub fn java_switch(name: &str) -> Option<String> {
+    let mut texts = VARIABLES.into_iter().filter_map(|variable| std::env::var(variable).ok());
+    texts.find_map(|text| value_in(&text, name).map(str::to_owned))
+}
+
+fn value_in<'a>(text: &'a str, name: &str) -> Option<&'a str> {
+    // Java takes the last one.
+    switches(text).rev().find(|(known, _)| *known == name).map(|(_, value)| value)
+}
+
+fn switches(text: &str) -> impl DoubleEndedIterator<Item = (&str, &str)> {
+    text.split_whitespace().filter_map(|word| {
+        let (name, value) = word.trim_matches(['"', '\'']).strip_prefix("-D")?.split_once('=')?;
+        Some((name, value.trim_matches(['"', '\''])))
+    })
+}
+
+/// A warning for each variable with switches that do nothing here. It has no values, which may be passwords.
+pub(super) fn ignored(variables: &BTreeMap<String, String>) -> Vec<String> {
+    let is_ignored = |name: &&str| {
+        FAMILIES.iter().any(|family| name.starts_with(family)) && !HEEDED.contains(name)
+    };
+    let warning = |variable: &str| {
+        let names = switches(variables.get(variable)?).map(|(name, _)| name);
+        let names = Vec::from_iter(names.filter(is_ignored).collect::<BTreeSet<_>>()).join(", ");
+        (!names.is_empty())
+            .then(|| format!("these switches for Java in {variable} have no effect here: {names}"))
+    };
+    VARIABLES.into_iter().filter_map(warning).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_switch_of_a_name_counts() {
+        let text = "-Xmx1g -Da=1 '-Da.b=2' -Da=\"x|y\" -Dc=";
+        let values = ["a", "a.b", "c", "b"].map(|name| value_in(text, name));
+        assert_eq!(values, [Some("x|y"), Some("2"), Some(""), None]);
+    }
+
+    #[test]
+    fn switches_without_effect_are_named_without_their_values() {
+        let text = "-Dhttps.proxyHost=p -DsocksProxyHost=s -Djavax.net.ssl.keyStorePassword=secret \
+                    -Djava.awt.headless=true -Dorg.apache.kafka.disallowed.login.modules=a";
+        let variables = BTreeMap::from([("KAFKA_OPTS".to_owned(), text.to_owned())]);
+        let expected = "these switches for Java in KAFKA_OPTS have no effect here: \
+                        javax.net.ssl.keyStorePassword, org.apache.kafka.disallowed.login.modules, socksProxyHost";
+        assert_eq!(ignored(&variables), [expected]);
+    }
+}
