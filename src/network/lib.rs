@@ -6,6 +6,9 @@ use vltava_runtime::{blocking, config, host_name, logging};
 // Certificates, keys and settings of TLS.
 pub mod tls;
 
+// Connections to hosts with several addresses.
+pub mod dial;
+
 // Requests to other servers over HTTP.
 pub mod http_client;
 

@@ -133,10 +133,11 @@ impl Connection {
     pub async fn open(address: &str, settings: Settings) -> Result<Self, ClientError> {
         let wait = Duration::from_millis(settings.connect_timeout_ms);
         let silent = || io::Error::new(io::ErrorKind::TimedOut, format!("{address}: no answer"));
-        let stream = timeout(wait, settings.route.transport.connect(address, settings.buffers))
-            .await
-            .map_err(|_| silent())?
-            .map_err(|error| io::Error::new(error.kind(), format!("{address}: {error}")))?;
+        let (stream, attempt) =
+            timeout(wait, settings.route.transport.connect(address, settings.buffers))
+                .await
+                .map_err(|_| silent())?
+                .map_err(|error| io::Error::new(error.kind(), format!("{address}: {error}")))?;
         let protected = settings.route.security.protect(stream, address, &settings.client_id);
         let (stream, used_up_at) = timeout(wait, protected).await.map_err(|_| silent())??;
         let socket = stream.handle();
@@ -166,6 +167,7 @@ impl Connection {
             used_up_at,
         };
         connection.versions = connection.ask_versions().await?;
+        attempt.answered();
         Ok(connection)
     }
 

@@ -1,13 +1,15 @@
 //! Sends requests to the KDCs of a realm: by UDP if the request is short, as most are, and by TCP otherwise.
 
 use std::io;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpStream, UdpSocket, lookup_host};
+use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
 
 use super::kdc_messages::Refusal;
+use crate::dial;
 
 const PORT: u16 = 88;
 /// Longer requests go by TCP: a datagram of this length passes every network in one piece.
@@ -16,27 +18,39 @@ const REPLY_MAX: u32 = 1 << 20;
 /// The time for the answer to a datagram. It is sent twice, because it may get lost.
 const DATAGRAM_TIMEOUT: Duration = Duration::from_secs(1);
 const TCP_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a KDC is asked alone, before the next one is asked too.
+const LEAD: Duration = Duration::from_secs(1);
 
-/// Asks the KDCs one after the other until one answers.
+/// Asks the KDCs until one answers. One that was silent is asked last, because a login has little time.
 pub(super) async fn ask(realm: &str, kdcs: &[String], request: &[u8]) -> Result<Vec<u8>, String> {
-    let mut causes = Vec::new();
-    for kdc in kdcs {
-        match ask_one(kdc, request).await {
-            Ok(reply) => return Ok(reply),
-            Err(error) => causes.push(format!("{kdc}: {error}")),
+    let names: Vec<&str> = kdcs.iter().map(String::as_str).collect();
+    let errors = match dial::first(names, LEAD, &|kdc| Box::pin(ask_host(kdc, request))).await {
+        Ok((reply, attempt)) => {
+            attempt.answered();
+            return Ok(reply);
         }
-    }
-    if causes.is_empty() {
+        Err(errors) => errors,
+    };
+    if errors.is_empty() {
         return Err(format!("krb5.conf names no kdc of the realm {realm}"));
     }
+    let causes: Vec<_> = errors.iter().map(|(kdc, error)| format!("{kdc}: {error}")).collect();
     Err(format!("no KDC of the realm {realm} answers ({})", causes.join("; ")))
 }
 
-async fn ask_one(kdc: &str, request: &[u8]) -> io::Result<Vec<u8>> {
-    let (host, port) = address(kdc);
+/// Asks the addresses of one name: that of a domain stands for all of its controllers.
+async fn ask_host(kdc: &str, request: &[u8]) -> io::Result<Vec<u8>> {
+    let addresses = timeout(TCP_TIMEOUT, dial::addresses(address(kdc))).await??;
+    let asked = dial::first(addresses, LEAD, &|at| Box::pin(ask_one(at, request))).await;
+    let (reply, attempt) = asked.map_err(dial::main_error)?;
+    attempt.answered();
+    Ok(reply)
+}
+
+async fn ask_one(kdc: SocketAddr, request: &[u8]) -> io::Result<Vec<u8>> {
     if request.len() <= DATAGRAM_MAX {
         for _ in 0..2 {
-            match timeout(DATAGRAM_TIMEOUT, by_udp(host, port, request)).await {
+            match timeout(DATAGRAM_TIMEOUT, by_udp(kdc, request)).await {
                 Ok(Ok(reply))
                     if Refusal::read(&reply)
                         .is_some_and(|refusal| refusal.code == Refusal::TOO_LONG) =>
@@ -50,7 +64,7 @@ async fn ask_one(kdc: &str, request: &[u8]) -> io::Result<Vec<u8>> {
             }
         }
     }
-    timeout(TCP_TIMEOUT, by_tcp(host, port, request))
+    timeout(TCP_TIMEOUT, by_tcp(kdc, request))
         .await
         .unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "no answer in time")))
 }
@@ -67,10 +81,7 @@ fn address(kdc: &str) -> (&str, u16) {
     (host.trim_start_matches('[').trim_end_matches(']'), port)
 }
 
-async fn by_udp(host: &str, port: u16, request: &[u8]) -> io::Result<Vec<u8>> {
-    let address = lookup_host((host, port)).await?.next();
-    let address = address
-        .ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "the host has no address"))?;
+async fn by_udp(address: SocketAddr, request: &[u8]) -> io::Result<Vec<u8>> {
     let socket = UdpSocket::bind(if address.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" }).await?;
     socket.connect(address).await?;
     socket.send(request).await?;
@@ -80,8 +91,8 @@ async fn by_udp(host: &str, port: u16, request: &[u8]) -> io::Result<Vec<u8>> {
     Ok(reply)
 }
 
-async fn by_tcp(host: &str, port: u16, request: &[u8]) -> io::Result<Vec<u8>> {
-    let mut stream = TcpStream::connect((host, port)).await?;
+async fn by_tcp(address: SocketAddr, request: &[u8]) -> io::Result<Vec<u8>> {
+    let mut stream = TcpStream::connect(address).await?;
     let length = u32::try_from(request.len()).map_err(io::Error::other)?;
     stream.write_all(&[&length.to_be_bytes(), request].concat()).await?;
     let length = stream.read_u32().await?;
@@ -99,7 +110,26 @@ async fn by_tcp(host: &str, port: u16, request: &[u8]) -> io::Result<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
-    use super::address;
+    use super::*;
+
+    #[tokio::test]
+    async fn a_silent_kdc_holds_up_only_the_first_request() {
+        let silent = UdpSocket::bind("127.0.0.1:0").await.expect("a port");
+        let live = UdpSocket::bind("127.0.0.1:0").await.expect("a port");
+        let kdcs = [&silent, &live].map(|kdc| kdc.local_addr().expect("it is bound").to_string());
+        for request in [b"1", b"2"] {
+            let answering = async {
+                let (_, client) = live.recv_from(&mut [0; 8]).await.expect("a request");
+                live.send_to(b"ticket", client).await.expect("the client waits");
+            };
+            let (reply, ()) = tokio::join!(ask("R", &kdcs, request), answering);
+            assert_eq!(reply, Ok(b"ticket".to_vec()));
+        }
+        let mut request = [0];
+        silent.recv(&mut request).await.expect("it was asked first");
+        while silent.try_recv(&mut request).is_ok() {}
+        assert_eq!(&request, b"1");
+    }
 
     #[test]
     fn addresses_have_ports() {

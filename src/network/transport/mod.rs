@@ -16,8 +16,10 @@ use std::time::Duration;
 
 use socket2::{SockRef, Socket};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpSocket, TcpStream, lookup_host};
+use tokio::net::TcpStream;
 
+pub use crate::dial::Buffers;
+use crate::dial::{self, Attempt};
 pub use secure::TlsStream;
 
 /// See the module.
@@ -30,45 +32,21 @@ pub enum Transport {
     Memory(memory::Host),
 }
 
-/// The sizes of a socket's buffers, in bytes; none leaves them to the system.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Buffers {
-    /// The size of the send buffer.
-    pub send: Option<u32>,
-    /// The size of the receive buffer.
-    pub receive: Option<u32>,
-}
-
 impl Transport {
-    /// Connects to the first address of `host:port` that answers.
-    pub async fn connect(&self, address: &str, buffers: Buffers) -> io::Result<Stream> {
+    /// Connects to an address of `host:port`. Unless the caller tells the [`Attempt`] that the peer has answered, the
+    /// next connection prefers another address.
+    pub async fn connect(&self, address: &str, buffers: Buffers) -> io::Result<(Stream, Attempt)> {
         match self {
-            Self::Tcp => dial(address, buffers).await.map(Stream::Tcp),
-            Self::Memory(host) => host.connect(address).await.map(Stream::Memory),
-        }
-    }
-}
-
-async fn dial(address: &str, buffers: Buffers) -> io::Result<TcpStream> {
-    let mut last = None;
-    for address in lookup_host(address).await? {
-        let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-        // Before the connection stands: its windows are agreed on with it.
-        if let Some(bytes) = buffers.send {
-            socket.set_send_buffer_size(bytes)?;
-        }
-        if let Some(bytes) = buffers.receive {
-            socket.set_recv_buffer_size(bytes)?;
-        }
-        match socket.connect(address).await {
-            Ok(stream) => {
-                stream.set_nodelay(true)?;
-                return Ok(stream);
+            Self::Tcp => {
+                let (stream, attempt) =
+                    dial::connect(dial::addresses(address).await?, buffers).await?;
+                Ok((Stream::Tcp(stream), attempt))
             }
-            Err(error) => last = Some(error),
+            Self::Memory(host) => {
+                Ok((Stream::Memory(host.connect(address).await?), Attempt::default()))
+            }
         }
     }
-    Err(last.unwrap_or_else(|| io::Error::new(io::ErrorKind::NotFound, "the name has no address")))
 }
 
 /// One connection.
