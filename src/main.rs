@@ -5,7 +5,7 @@ mod cli;
 use std::process::ExitCode;
 
 use vltava_cluster::{metadata, security};
-use vltava_network::{client, tls};
+use vltava_network::{client, http, tls};
 use vltava_protocol::{clock, error, java, types, wire};
 #[cfg(feature = "otel")]
 use vltava_requests::traces;

@@ -61,8 +61,8 @@ pub(super) fn serve_with_advice(
     }
     #[cfg(feature = "otel")]
     if let Err(error) = start_traces() {
-        complain(&format!("vltava: {error}\n"));
-        return 1;
+        // Such variables are often set for all programs of a machine, and a node works without traces.
+        tracing::warn!("requests are not traced: {error}");
     }
     let outcome = node::run(config, ready);
     #[cfg(feature = "otel")]

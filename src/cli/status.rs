@@ -1,12 +1,12 @@
 //! `vltava status`: the actors of a running node and their states, as its endpoint for monitoring shows them.
 
-use std::io::{Read, Write};
-use std::net::{TcpStream, ToSocketAddrs};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use super::{complain, say};
 use crate::config::Sources;
+use crate::http::{Endpoint, Message, Response, Url};
 
 pub(super) const USAGE: &str = "\
 usage: vltava status [--address HOST:PORT | --config FILE] [--json]
@@ -25,6 +25,7 @@ pub(super) const DEFAULT_PORT: u16 = 9404;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A node with many partitions needs a moment for the answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+const ANSWER_BYTES_MAX: usize = 1 << 30;
 
 #[derive(Default)]
 struct Options {
@@ -120,32 +121,28 @@ fn fetch(address: &str, json: bool) -> Result<String, String> {
              --address or --config tells this command where it is"
         )
     })?;
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap_or((&answer, ""));
-    let status = head.lines().next().unwrap_or_default();
-    match status.split_whitespace().nth(1) {
-        Some("200") => Ok(body.to_owned()),
-        _ => Err(format!(
-            "{address} is not the endpoint of a node with a status: it answers {status:?}"
+    match answer.status {
+        200 => Ok(String::from_utf8_lossy(&answer.body).into_owned()),
+        status => Err(format!(
+            "{address} is not the endpoint of a node with a status: it answers {status}"
         )),
     }
 }
 
-fn exchange(address: &str, json: bool) -> std::io::Result<String> {
-    let mut outcome = Err(std::io::Error::other("the host has no address"));
-    for address in address.to_socket_addrs()? {
-        outcome = TcpStream::connect_timeout(&address, CONNECT_TIMEOUT);
-        if outcome.is_ok() {
-            break;
-        }
-    }
-    let mut stream = outcome?;
-    stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;
-    let kind = if json { "application/json" } else { "text/plain" };
-    let head = format!("GET /status HTTP/1.1\r\nHost: {address}\r\nAccept: {kind}\r\n\r\n");
-    stream.write_all(head.as_bytes())?;
-    let mut answer = Vec::new();
-    stream.read_to_end(&mut answer)?;
-    Ok(String::from_utf8_lossy(&answer).into_owned())
+fn exchange(address: &str, json: bool) -> Result<Response, String> {
+    let url = Url::parse(&format!("http://{address}")).ok_or("this is no address")?;
+    // Like the other tools, it goes to a node without a proxy.
+    let endpoint = Endpoint::new(url, &BTreeMap::new())?.direct();
+    let message = Message {
+        method: "GET",
+        path: "/status",
+        headers: &[("Accept", if json { "application/json" } else { "text/plain" })],
+        body: None,
+        answer_max: ANSWER_BYTES_MAX,
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|error| error.to_string())?;
+    runtime.block_on(endpoint.call(&message, [CONNECT_TIMEOUT, ANSWER_TIMEOUT]))
 }
 
 #[cfg(test)]

@@ -9,8 +9,8 @@ pub mod tls;
 // Connections to hosts with several addresses.
 pub mod dial;
 
-// Requests to other servers over HTTP.
-pub mod http_client;
+// HTTP: requests to other servers, and the connections of our own.
+pub mod http;
 
 // Kerberos 5, for the mechanism GSSAPI: both sides, without a library of the system.
 pub mod kerberos;

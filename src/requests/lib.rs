@@ -3,9 +3,7 @@
 use vltava_cluster::{metadata, quota, security};
 use vltava_delivery::{share_coordinator, share_partition, transaction};
 use vltava_groups::group;
-#[cfg(feature = "otel")]
-use vltava_network::http_client;
-use vltava_network::{client, sasl, tls, transport};
+use vltava_network::{client, http, sasl, tls, transport};
 #[cfg(any(test, feature = "otel"))]
 use vltava_protocol::random;
 use vltava_protocol::{clock, error, java, principal, types, wire};

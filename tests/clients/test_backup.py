@@ -131,3 +131,19 @@ def test_a_backup_in_a_bucket(own_node_with: Callable[..., Node], bucket: str) -
     vltava("backup", "--bootstrap-server", first.address, "--to", bucket)
     vltava("restore", "--bootstrap-server", second.address, "--from", bucket)
     check(second, ["a", "b", "c"])
+
+
+def test_a_backup_goes_on_where_a_failed_one_stopped(own_node_with: Callable[..., Node], tmp_path: Path) -> None:
+    first, second, place = own_node_with(), own_node_with(), tmp_path / "place"
+    fill(first)
+    # A file takes the name of the folder for descriptions, which are written last.
+    place.mkdir()
+    (place / "backups").touch()
+    backup = ["backup", "--bootstrap-server", first.address, "--to", str(place)]
+    assert subprocess.run([binary(), *backup], check=False, capture_output=True, timeout=60).returncode == 1
+    written = len(list(place.glob("records/*/*/*.log")))
+    (place / "backups").unlink()
+    vltava(*backup)
+    assert len(list(place.glob("records/*/*/*.log"))) == written + 1, "only the compacted topic is copied again"
+    vltava("restore", "--bootstrap-server", second.address, "--from", str(place))
+    check(second, ["a", "b", "c"])

@@ -1,6 +1,6 @@
 //! The endpoint for monitoring: `GET /metrics` has the node's series for Prometheus, `GET /status` the states of its
 //! actors. `GET /healthz` says whether the process works, `GET /readyz` whether the node serves as it should; if not,
-//! the response has status 503 and names the causes.
+//! the response has status 503 and names the causes. Health checkers may ask by HEAD or OPTIONS too.
 //!
 //! One request a connection, bounded in size. A slow scraper is served as long as it makes progress. Never sees a
 //! secret.
@@ -15,22 +15,24 @@ use std::time::Duration;
 use actix::fut::{ActorFutureExt, wrap_future};
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler};
 use serde_json::json;
-use tokio::io::{AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout_at};
 
-use super::http::{Request, Response};
 use crate::clock::Clock;
-use crate::metrics::{Exposition, Metrics};
+use crate::http::{self, Body, Head, Limits, Reply};
+use crate::metrics::Metrics;
 use crate::supervision::{DeathWatch, StatusTree, Stop};
 
-/// The longest head of a request.
-const HEAD_BYTES_MAX: usize = 8 * 1024;
-/// How long the head may take to arrive.
-const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a scraper may take nothing of the response, unless it says that it waits longer.
-const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+/// A scraper may take nothing of the response for longer if it says that it waits longer.
+const LIMITS: Limits = Limits {
+    head_bytes_max: 8 * 1024,
+    idle_max: None,
+    head_max: Duration::from_secs(10),
+    piece_max: Duration::from_secs(10),
+};
+/// The longest time limit that a scraper may claim.
+const SCRAPE_TIMEOUT_MAX: Duration = Duration::from_secs(60 * 60);
 /// How long a scraper may be here after its request, unless it says that it waits longer: a place must become free
 /// again.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10 * 60);
@@ -45,8 +47,7 @@ const SCRAPERS_MAX: usize = 8;
 const SCRAPERS_HERE_MAX: usize = 100;
 /// Prometheus' text format.
 const SERIES_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
-/// Room for the size of a chunk, which is known at its end.
-const NO_SIZE: &str = "00000000\r\n";
+const TEXT_TYPE: &str = "text/plain; charset=utf-8";
 
 /// The parts of the endpoint.
 #[derive(Clone)]
@@ -82,9 +83,9 @@ pub struct Checks {
 /// The places for scrapers.
 struct Scrapers {
     /// For those that are served or wait.
-    here: Semaphore,
+    here: Arc<Semaphore>,
     /// For those that are served.
-    served: Semaphore,
+    served: Arc<Semaphore>,
 }
 
 /// The actor of the endpoint.
@@ -130,8 +131,8 @@ async fn accept(spec: MetricsSpec) -> std::io::Result<()> {
     let listener = tokio::net::TcpListener::from_std(spec.socket.try_clone()?)?;
     let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let scrapers = Arc::new(Scrapers {
-        here: Semaphore::new(SCRAPERS_HERE_MAX),
-        served: Semaphore::new(SCRAPERS_MAX),
+        here: Arc::new(Semaphore::new(SCRAPERS_HERE_MAX)),
+        served: Arc::new(Semaphore::new(SCRAPERS_MAX)),
     });
     loop {
         let Ok(place) = places.clone().acquire_owned().await else { return Ok(()) };
@@ -154,162 +155,133 @@ async fn accept(spec: MetricsSpec) -> std::io::Result<()> {
     }
 }
 
-async fn serve(
-    mut stream: TcpStream,
-    spec: &MetricsSpec,
-    scrapers: &Scrapers,
-) -> std::io::Result<()> {
-    // Port scanners and health checks come and go without a request.
-    let Ok(Some(head)) = timeout(HEAD_TIMEOUT, read_head(&mut stream)).await else {
-        return Ok(());
-    };
-    let request = Request::parse(&head);
-    let patience = request.scrape_timeout().unwrap_or_default();
-    let stall_max = patience.max(STALL_TIMEOUT);
+async fn serve(stream: TcpStream, spec: &MetricsSpec, scrapers: &Scrapers) -> Result<(), String> {
     // The body must not wait until the head has been acknowledged.
-    stream.set_nodelay(true)?;
-    let serving = async {
-        let is_about_health = matches!(request.path, "/healthz" | "/readyz");
-        let place = if is_about_health { None } else { scrapers.here.try_acquire().ok() };
-        let _turn = match &place {
-            Some(_) => scrapers.served.acquire().await.ok(),
-            None => None,
-        };
-        let answer = match is_about_health || place.is_some() {
-            true => respond(&request, spec).await,
-            false => {
-                Answer::Whole(Response::text("503 Service Unavailable", "too many scrapers wait\n"))
-            }
-        };
-        match answer {
-            Answer::Whole(response) => {
-                send(&mut stream, response.head().as_bytes(), stall_max).await?;
-                send(&mut stream, response.body.as_bytes(), stall_max).await?;
-            }
-            Answer::Series(series) => {
-                let is_old = head.lines().next().is_some_and(|line| line.ends_with("HTTP/1.0"));
-                send_series(&mut stream, series, !is_old, stall_max).await?;
-            }
+    stream.set_nodelay(true).map_err(|error| error.to_string())?;
+    http::serve(Box::new(stream), LIMITS, &|head, _| Box::pin(reply(head, spec, scrapers))).await
+}
+
+async fn reply(head: Head, spec: &MetricsSpec, scrapers: &Scrapers) -> Reply {
+    let patience = scrape_timeout(&head).unwrap_or_default();
+    let deadline = Instant::now() + patience.max(SEND_TIMEOUT);
+    let answering = async {
+        if matches!(&*head.path, "/healthz" | "/readyz") {
+            return Some(respond(&head, spec).await);
         }
-        stream.shutdown().await
+        let place = scrapers.here.clone().try_acquire_owned().ok()?;
+        let turn = scrapers.served.clone().acquire_owned().await.ok()?;
+        let answer = respond(&head, spec).await;
+        Some(Answer { body: answer.body.holding((place, turn)), ..answer })
     };
-    timeout(patience.max(SEND_TIMEOUT), serving).await.unwrap_or_else(|_| Err(too_slow()))
-}
-
-/// The head of a request; none where the connection ends before, or the head is too long.
-async fn read_head(stream: &mut TcpStream) -> Option<String> {
-    let mut head = Vec::new();
-    while !head.windows(4).any(|end| end == b"\r\n\r\n") {
-        if head.len() > HEAD_BYTES_MAX || stream.read_buf(&mut head).await.ok()? == 0 {
-            return None;
-        }
+    let answer = timeout_at(deadline, answering).await.ok().flatten();
+    let Answer { status, content_type, body } =
+        answer.unwrap_or_else(|| Answer::text(503, "too many scrapers wait\n"));
+    let mut headers = vec![("Content-Type", content_type.to_owned())];
+    if status == 405 {
+        headers.push(("Allow", "GET, HEAD".to_owned()));
     }
-    Some(String::from_utf8_lossy(&head).into_owned())
+    Reply { status, headers, body, deadline, patience }
 }
 
-/// Sends a part of the response, as long as the receiver takes some of it within each `stall_max`.
-async fn send(
-    stream: &mut (impl AsyncWrite + Unpin),
-    mut rest: &[u8],
-    stall_max: Duration,
-) -> std::io::Result<()> {
-    while !rest.is_empty() {
-        let sent = timeout(stall_max, stream.write(rest)).await.map_err(|_| too_slow())??;
-        rest = &rest[sent..];
+/// The time that Prometheus gives a scrape.
+fn scrape_timeout(head: &Head) -> Option<Duration> {
+    let seconds = head.header("X-Prometheus-Scrape-Timeout-Seconds")?.parse().ok()?;
+    Duration::try_from_secs_f64(seconds).ok().map(|given| given.min(SCRAPE_TIMEOUT_MAX))
+}
+
+/// Whether a browser has sent it. No page can leave out all of these headers.
+fn is_from_browser(head: &Head) -> bool {
+    let names = ["Accept-Language", "Sec-Fetch-Site", "Origin", "Referer"];
+    names.into_iter().any(|name| head.header(name).is_some())
+}
+
+/// Whether a person reads the answer: a browser, or a request for plain text.
+fn wants_text(head: &Head) -> bool {
+    let asks_for = |kind: &str| head.header("Accept").unwrap_or_default().contains(kind);
+    match head.parameter("format") {
+        Some(format) => format == "text",
+        None => (asks_for("text/plain") || asks_for("text/html")) && !asks_for("json"),
     }
-    Ok(())
-}
-
-/// Sends the series piece by piece, so that none of them waits for the last one to be written. `in_chunks` is for
-/// clients of HTTP/1.1, who then notice a response that was cut off.
-async fn send_series(
-    stream: &mut (impl AsyncWrite + Unpin),
-    mut series: Exposition,
-    in_chunks: bool,
-    stall_max: Duration,
-) -> std::io::Result<()> {
-    let encoding = if in_chunks { "Transfer-Encoding: chunked\r\n" } else { "" };
-    let mut piece = format!(
-        "HTTP/1.1 200 OK\r\nContent-Type: {SERIES_TYPE}\r\n{encoding}Connection: close\r\n\r\n"
-    );
-    loop {
-        let size_at = piece.len();
-        if in_chunks {
-            piece.push_str(NO_SIZE);
-        }
-        let text_at = piece.len();
-        series.write(&mut piece);
-        let bytes = piece.len() - text_at;
-        if in_chunks {
-            piece.replace_range(size_at..text_at, &format!("{bytes:08x}\r\n"));
-            piece.push_str("\r\n");
-        }
-        send(stream, piece.as_bytes(), stall_max).await?;
-        if bytes == 0 {
-            return Ok(());
-        }
-        piece.clear();
-        // The thread has others to serve, and the stream may never be full.
-        tokio::task::yield_now().await;
-    }
-}
-
-fn too_slow() -> std::io::Error {
-    std::io::Error::new(std::io::ErrorKind::TimedOut, "it takes the response too slowly")
 }
 
 /// The answer to a request.
-enum Answer {
-    Whole(Response),
-    /// The series, which may be too many to be in memory as text.
-    Series(Exposition),
+struct Answer {
+    status: u16,
+    content_type: &'static str,
+    body: Body,
 }
 
-async fn respond(request: &Request<'_>, spec: &MetricsSpec) -> Answer {
-    if request.is_from_browser() && !request.has_own_host(&spec.host_names) {
+impl Answer {
+    fn text(status: u16, text: &str) -> Self {
+        Self::whole(status, true, text.to_owned())
+    }
+
+    /// Text for people, or JSON for programs.
+    fn whole(status: u16, is_text: bool, content: String) -> Self {
+        let content_type = if is_text { TEXT_TYPE } else { "application/json" };
+        Self { status, content_type, body: Body::whole(content.into_bytes()) }
+    }
+}
+
+async fn respond(head: &Head, spec: &MetricsSpec) -> Answer {
+    if is_from_browser(head) && !head.has_own_host(&spec.host_names) {
         let text = "this is no known name of the node: use its address, or add the name to console.host.names\n";
-        return Answer::Whole(Response::text("403 Forbidden", text));
+        return Answer::text(403, text);
     }
-    Answer::Whole(match (request.method, request.path) {
-        ("GET", "/metrics") => {
-            return Answer::Series(spec.metrics.scrape(spec.clock.now()).await);
+    match (&*head.method, &*head.path) {
+        ("GET" | "HEAD", "/metrics") => series(spec).await,
+        ("GET" | "HEAD", "/status") => status(&spec.status, wants_text(head)).await,
+        // HAProxy asks by OPTIONS unless it is told otherwise.
+        ("GET" | "HEAD" | "OPTIONS", "/healthz") => {
+            health(&spec.checks.works, wants_text(head)).await
         }
-        ("GET", "/status") => status(&spec.status, request.wants_text()).await,
-        ("GET", "/healthz") => health(&spec.checks.works, request.wants_text()).await,
-        ("GET", "/readyz") => health(&spec.checks.is_ready, request.wants_text()).await,
-        ("GET", _) => {
-            Response::text("404 Not Found", "see /metrics, /status, /healthz and /readyz\n")
+        ("GET" | "HEAD" | "OPTIONS", "/readyz") => {
+            health(&spec.checks.is_ready, wants_text(head)).await
         }
-        _ => Response::text("405 Method Not Allowed", "GET only\n"),
-    })
+        ("GET" | "HEAD", _) => Answer::text(404, "see /metrics, /status, /healthz and /readyz\n"),
+        _ => Answer::text(405, "GET and HEAD only\n"),
+    }
 }
 
-async fn health(check: &Check, is_text: bool) -> Response {
+/// The series may be too many to be in memory as text, so they are written while they are sent.
+async fn series(spec: &MetricsSpec) -> Answer {
+    let mut series = spec.metrics.scrape(spec.clock.now()).await;
+    let body = Body::in_pieces(move || {
+        let mut piece = String::new();
+        series.write(&mut piece);
+        piece.into_bytes()
+    });
+    Answer { status: 200, content_type: SERIES_TYPE, body }
+}
+
+async fn health(check: &Check, is_text: bool) -> Answer {
     let causes = check().await;
-    let (status, word) = match causes.is_empty() {
-        true => ("200 OK", "ok"),
-        false => ("503 Service Unavailable", "failed"),
+    let (status, word) = if causes.is_empty() { (200, "ok") } else { (503, "failed") };
+    let content = match is_text {
+        true => causes.iter().fold(format!("{word}\n"), |text, cause| text + cause + "\n"),
+        false => format!("{}\n", json!({ "status": word, "causes": causes })),
     };
-    if is_text {
-        let lines = causes.iter().map(|cause| format!("{cause}\n"));
-        return Response::text(status, format!("{word}\n{}", lines.collect::<String>()));
-    }
-    Response::json(status, &json!({ "status": word, "causes": causes }))
+    Answer::whole(status, is_text, content)
 }
 
-async fn status(tree: &StatusTree, is_text: bool) -> Response {
+async fn status(tree: &StatusTree, is_text: bool) -> Answer {
     let tree = tree.clone();
     // A node may have tens of thousands of partitions, and the thread has others to serve.
     let rendering = crate::blocking::spawn_blocking(move || match is_text {
-        true => Response::text("200 OK", tree.snapshot().to_string()),
-        false => Response::json("200 OK", &tree.snapshot().to_json()),
+        true => tree.snapshot().to_string(),
+        false => format!("{}\n", tree.snapshot().to_json()),
     });
-    let failed = |_| Response::text("500 Internal Server Error", "the status cannot be shown\n");
-    rendering.await.unwrap_or_else(failed)
+    match rendering.await {
+        Ok(content) => Answer::whole(200, is_text, content),
+        Err(_) => Answer::text(500, "the status cannot be shown\n"),
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::time::timeout;
+
     use super::*;
     use crate::metrics::{Found, Page, Table};
 
@@ -333,73 +305,66 @@ mod tests {
         }
     }
 
-    /// The response to a request for anything but the series.
-    async fn whole(head: &str, spec: &MetricsSpec) -> Response {
-        match respond(&Request::parse(head), spec).await {
-            Answer::Whole(response) => response,
-            Answer::Series(_) => panic!("nobody asked for series"),
+    /// The status and the body of the response to a request in HTTP/1.0, which has no chunks.
+    fn ask(spec: &MetricsSpec, start: &str, headers: &str) -> (u16, String) {
+        actix_rt::System::new().block_on(async {
+            actix_rt::spawn(accept(spec.clone()));
+            let address = spec.socket.local_addr().expect("it is bound");
+            let mut stream = TcpStream::connect(address).await.expect("connected");
+            let head = format!("{start} HTTP/1.0\r\n{headers}\r\n");
+            stream.write_all(head.as_bytes()).await.expect("sent");
+            let mut text = String::new();
+            stream.read_to_string(&mut text).await.expect("an answer");
+            let (head, body) = text.split_once("\r\n\r\n").expect("a head");
+            (head[9..12].parse().expect("a status"), body.to_owned())
+        })
+    }
+
+    #[test]
+    fn the_status_is_served_and_nothing_else() {
+        let spec = spec();
+        let ask = |start: &str| ask(&spec, start, "");
+        assert!(ask("GET /status").1.contains("\"state\":\"running\""));
+        assert_eq!(ask("GET /status?format=text").1, "node  running, for 0 s\n");
+        assert_eq!(ask("GET /healthz"), (200, "{\"status\":\"ok\",\"causes\":[]}\n".to_owned()));
+        let is_ready = ask("GET /readyz?verbose&format=text");
+        assert_eq!(is_ready, (503, "failed\nthe broker is fenced\n".to_owned()));
+        assert_eq!((ask("GET /secrets").0, ask("POST /metrics").0), (404, 405));
+    }
+
+    #[test]
+    fn health_checkers_ask_in_many_ways() {
+        let spec = spec();
+        for (path, status) in [("/healthz", 200), ("/readyz", 503), ("/metrics", 200)] {
+            assert_eq!(ask(&spec, &format!("HEAD {path}"), ""), (status, String::new()));
+        }
+        for (start, status) in
+            [("OPTIONS /healthz", 200), ("OPTIONS /readyz", 503), ("GET http://node/healthz", 200)]
+        {
+            assert_eq!(ask(&spec, start, "").0, status, "{start}");
         }
     }
 
-    #[tokio::test]
-    async fn the_status_is_served_and_nothing_else() {
+    #[test]
+    fn a_foreign_page_reads_nothing_by_a_name_of_its_own() {
         let spec = spec();
-        let get = async |head: &str| whole(head, &spec).await;
-        let json = get("GET /status HTTP/1.1\r\n\r\n").await;
-        assert_eq!(json.content_type, "application/json");
-        assert!(json.body.contains("\"state\":\"running\""), "{}", json.body);
-        let text = get("GET /status?format=text HTTP/1.1\r\n\r\n").await;
-        assert_eq!(text.body, "node  running, for 0 s\n");
-        let works = get("GET /healthz HTTP/1.1\r\n\r\n").await;
-        assert_eq!((works.status, &*works.body), ("200 OK", "{\"status\":\"ok\",\"causes\":[]}\n"));
-        let is_ready = get("GET /readyz?format=text HTTP/1.1\r\n\r\n").await;
-        assert!(is_ready.status.starts_with("503"), "{is_ready:?}");
-        assert_eq!(is_ready.body, "failed\nthe broker is fenced\n");
-        assert!(get("GET /secrets HTTP/1.1\r\n\r\n").await.status.starts_with("404"));
-        assert!(get("POST /metrics HTTP/1.1\r\n\r\n").await.status.starts_with("405"));
+        let status = |headers: &str| ask(&spec, "GET /status", headers).0;
+        assert_eq!(status("Host: evil.example:9404\r\nAccept-Language: en\r\n"), 403);
+        assert_eq!(status("Host: node:9404\r\nAccept-Language: en\r\n"), 200);
+        assert_eq!(status("Host: any.name.of.the.node:9404\r\n"), 200, "it is a scraper");
     }
 
-    #[tokio::test]
-    async fn a_foreign_page_reads_nothing_by_a_name_of_its_own() {
+    #[test]
+    fn all_pieces_of_the_series_are_sent() {
         let spec = spec();
-        let status = async |headers: &str| {
-            let head = format!("GET /status HTTP/1.1\r\n{headers}\r\n\r\n");
-            whole(&head, &spec).await.status
-        };
-        assert_eq!(status("Host: evil.example:9404\r\nAccept-Language: en").await, "403 Forbidden");
-        assert_eq!(status("Host: node:9404\r\nAccept-Language: en").await, "200 OK");
-        assert_eq!(status("Host: any.name.of.the.node:9404").await, "200 OK", "it is a scraper");
-    }
-
-    #[tokio::test]
-    async fn series_come_in_chunks_for_those_who_know_them() {
-        let metrics = Metrics::new();
-        metrics.topics.of("t").records_in(5, 1);
-        metrics.on_scrape(|| {
+        spec.metrics.topics.of("t").records_in(5, 1);
+        spec.metrics.on_scrape(|| {
             let mut rows = Table::new(&[("row", "Rows.")]);
             (0..10_000).for_each(|row| rows.add(&[("number", &row)], [Some(1.0)]));
             Page { families: Vec::new(), tables: vec![rows] }
         });
-        let received = async |in_chunks| {
-            let (series, mut sent) = (metrics.scrape(0).await, Vec::new());
-            let done = send_series(&mut sent, series, in_chunks, STALL_TIMEOUT).await;
-            done.expect("nothing is in the way");
-            let text = String::from_utf8(sent).expect("text");
-            let (head, body) = text.split_once("\r\n\r\n").expect("a head");
-            (head.to_owned(), body.to_owned())
-        };
-        let (head, body) = received(false).await;
-        assert!(head.starts_with("HTTP/1.1 200 OK\r\n") && !head.contains("chunked"), "{head}");
+        let (_, body) = ask(&spec, "GET /metrics", "");
         assert!(body.contains("bytesin_total 5\n") && body.ends_with("row{number=\"9999\"} 1\n"));
-        let (head, chunks) = received(true).await;
-        assert!(head.contains("\r\nTransfer-Encoding: chunked\r\n"), "{head}");
-        let (mut rest, mut joined, mut count) = (&*chunks, String::new(), 0);
-        while let Some((size, after)) = rest.split_once("\r\n") {
-            let (chunk, end) = after.split_at(usize::from_str_radix(size, 16).expect("a size"));
-            joined.push_str(chunk);
-            (rest, count) = (end.strip_prefix("\r\n").expect("its end"), count + 1);
-        }
-        assert!(joined == body && count > 2 && chunks.ends_with("\r\n00000000\r\n\r\n"));
     }
 
     #[test]
@@ -460,32 +425,27 @@ mod tests {
         });
     }
 
-    /// Takes a piece of the response every `pause`; whether that was all of it in the end.
-    async fn scrape_slowly(header: &str, pause: Duration) -> bool {
-        let (mut stream, mut scraper) = tokio::io::duplex(1_000);
-        let head = format!("GET /metrics HTTP/1.1\r\n{header}\r\n\r\n");
-        let patience = Request::parse(&head).scrape_timeout().unwrap_or_default();
-        let sending = tokio::spawn(async move {
-            send(&mut stream, &[b'x'; 10_000], patience.max(STALL_TIMEOUT)).await
-        });
-        let (mut taken, mut piece) = (0, [0; 1_000]);
-        loop {
-            tokio::time::sleep(pause).await;
-            match scraper.read(&mut piece).await.expect("no error") {
-                0 => break,
-                bytes => taken += bytes,
-            }
+    #[test]
+    fn a_scraper_says_how_long_it_waits() {
+        let timeout = |value: &str| {
+            let header = ("x-prometheus-scrape-timeout-seconds", value);
+            scrape_timeout(&Head::new("GET", "/metrics").with(&[header]))
+        };
+        assert_eq!(timeout("9.5"), Some(Duration::from_millis(9_500)));
+        assert_eq!(timeout("999999"), Some(SCRAPE_TIMEOUT_MAX));
+        for wrong in ["1e300", "-1", "NaN", "soon", ""] {
+            assert_eq!(timeout(wrong), None, "{wrong}");
         }
-        let is_sent = sending.await.expect("no panic").is_ok();
-        assert_eq!(is_sent, taken == 10_000);
-        is_sent
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn a_slow_scraper_gets_everything_and_one_that_stalls_does_not() {
-        assert!(scrape_slowly("", Duration::from_secs(4)).await);
-        assert!(!scrape_slowly("", Duration::from_secs(40)).await);
-        let header = "X-Prometheus-Scrape-Timeout-Seconds: 60";
-        assert!(scrape_slowly(header, Duration::from_secs(40)).await);
+    #[test]
+    fn people_get_text_and_programs_json() {
+        let wants_text = |target: &str, accepted: &str| {
+            wants_text(&Head::new("GET", target).with(&[("Accept", accepted)]))
+        };
+        assert!(wants_text("/status", "text/html,application/xhtml+xml,*/*;q=0.8"));
+        assert!(wants_text("/status", "text/plain") && wants_text("/status?format=text", "*/*"));
+        assert!(!wants_text("/status", "*/*") && !wants_text("/status", "application/json"));
+        assert!(!wants_text("/status?format=json", "text/html"));
     }
 }

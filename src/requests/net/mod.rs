@@ -36,7 +36,6 @@ mod closing;
 mod connection;
 mod frame;
 pub mod handshake;
-pub mod http;
 mod input;
 pub mod limits;
 pub mod listener_actor;

@@ -38,7 +38,7 @@ pub(super) fn encode(
     resource: &[(String, String)],
     now: Now,
     random: &mut Random,
-) -> String {
+) -> Value {
     let spans: Vec<_> = spans.iter().flat_map(|span| of_request(span, now, random)).collect();
     let scope = json!({"name": "vltava", "version": env!("CARGO_PKG_VERSION")});
     let resource: Vec<_> = resource.iter().map(|(key, value)| attribute(key, value)).collect();
@@ -46,7 +46,6 @@ pub(super) fn encode(
         "resource": {"attributes": resource},
         "scopeSpans": [{"scope": scope, "spans": spans}],
     }]})
-    .to_string()
 }
 
 fn attribute(key: &str, text: &str) -> Value {

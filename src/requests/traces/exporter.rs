@@ -1,25 +1,32 @@
 //! Sends spans to the collector, from a thread of its own.
 //!
-//! A batch that the collector cannot take at the moment is sent again twice, and then dropped.
+//! A batch that the collector cannot take at the moment is sent again twice, and then dropped. A collector that
+//! refuses JSON gets protobuf, and the other way round.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError, sync_channel};
 use std::time::Duration;
 
+use serde_json::Value;
 use tokio::time::Instant;
 
 use super::Span;
 use super::encode::{Now, encode};
+use super::protobuf;
 use super::settings::Settings;
 use crate::clock::Clock;
-use crate::http_client::{Endpoint, Request};
+use crate::http::{Endpoint, Request, Response};
 use crate::random::{Random, entropy};
 
 /// The pauses before a batch is sent again.
 const PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(4)];
-/// The answers after which it is.
+/// The longest pause that a collector may ask for.
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+/// The answers after which a batch is sent again.
 const BUSY: [u16; 4] = [429, 502, 503, 504];
+/// The answer to a body of another type than the collector takes.
+const OTHER_TYPE: u16 = 415;
 /// How long the end of the process waits for the last spans.
 const FLUSH_MAX: Duration = Duration::from_secs(5);
 /// A wait for the first span of a batch.
@@ -120,22 +127,24 @@ impl Sender {
 
     fn export(&mut self, batch: &[Span]) {
         let now = Now { instant: Instant::now(), unix_ms: Clock::System.now() };
-        let body = encode(batch, &self.settings.resource, now, &mut self.random);
-        let own = [("Content-Type", "application/json")];
-        let named =
-            self.settings.headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-        let headers: Vec<_> = own.into_iter().chain(named).collect();
-        let request = Request { headers: &headers, body: Some(&body) };
-        let times = [self.settings.timeout; 2];
+        let export = encode(batch, &self.settings.resource, now, &mut self.random);
         let mut why = String::new();
-        for pause in PAUSES.into_iter().map(Some).chain([None]) {
-            match self.runtime.block_on(self.endpoint.send(&request, times)) {
-                Ok(answer) if (200..300).contains(&answer.status) => return self.tell_lost(),
+        for mut pause in PAUSES.into_iter().map(Some).chain([None]) {
+            match self.post(&export) {
+                Ok(answer) if (200..300).contains(&answer.status) => {
+                    self.tell_refused(&answer);
+                    return self.tell_lost();
+                }
                 Ok(answer) => {
                     why = format!("it answers {}", answer.status);
+                    if answer.status == OTHER_TYPE {
+                        self.settings.is_protobuf = !self.settings.is_protobuf;
+                        continue;
+                    }
                     if !BUSY.contains(&answer.status) {
                         break;
                     }
+                    pause = pause.map(|own| answer.retry_after().unwrap_or(own).min(PAUSE_MAX));
                 }
                 Err(error) => why = error,
             }
@@ -147,10 +156,42 @@ impl Sender {
         tracing::warn!(collector = %self.settings.url, why, spans = batch.len(), "the collector does not take traces");
     }
 
+    fn post(&self, export: &Value) -> Result<Response, String> {
+        let (kind, body) = match self.settings.is_protobuf {
+            true => ("application/x-protobuf", protobuf::export(export)),
+            false => ("application/json", export.to_string().into_bytes()),
+        };
+        let named =
+            self.settings.headers.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        let headers: Vec<_> = std::iter::once(("Content-Type", kind)).chain(named).collect();
+        let request = Request { headers: &headers, body: Some(&body) };
+        self.runtime.block_on(self.endpoint.send(&request, [self.settings.timeout; 2]))
+    }
+
+    /// A collector may take an export without some of its spans, which must not be sent again.
+    fn tell_refused(&self, answer: &Response) {
+        let refused = match self.settings.is_protobuf {
+            true => protobuf::refused(&answer.body),
+            false => refused_in_json(&answer.body),
+        };
+        if let Some((spans @ 1.., why)) = refused {
+            tracing::warn!(collector = %self.settings.url, why, spans, "the collector has refused some spans");
+        }
+    }
+
     fn tell_lost(&self) {
         let lost = self.lost.swap(0, Ordering::Relaxed);
         if lost > 0 {
             tracing::warn!(collector = %self.settings.url, spans = lost, "traces were dropped: the collector is too slow");
         }
     }
+}
+
+/// The number of spans that the collector has refused, and its reason.
+pub(super) fn refused_in_json(answer: &[u8]) -> Option<(u64, String)> {
+    let answer: Value = serde_json::from_slice(answer).ok()?;
+    let (count, why) =
+        (&answer["partialSuccess"]["rejectedSpans"], &answer["partialSuccess"]["errorMessage"]);
+    let count = count.as_u64().or_else(|| count.as_str()?.parse().ok())?;
+    Some((count, why.as_str().unwrap_or_default().to_owned()))
 }

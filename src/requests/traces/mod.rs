@@ -1,4 +1,4 @@
-//! Traces: a span for each request, sent to a collector by OpenTelemetry's protocol (OTLP) over HTTP, in JSON.
+//! Traces: a span for each request, sent to a collector by OpenTelemetry's protocol (OTLP) over HTTP.
 //!
 //! The program has this module if it is built with the feature `otel`, and it does nothing until the environment names
 //! a collector ([`settings`]). A request never waits for it: spans are dropped, and counted, if the collector is too
@@ -6,6 +6,7 @@
 
 mod encode;
 mod exporter;
+mod protobuf;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -54,7 +55,7 @@ struct Span {
 ///
 /// # Errors
 /// They name the variable that is wrong.
-pub(crate) fn start(variables: &BTreeMap<String, String>) -> Result<Option<String>, String> {
+pub fn start(variables: &BTreeMap<String, String>) -> Result<Option<String>, String> {
     let Some(settings) = Settings::read(variables)? else { return Ok(None) };
     let address = settings.url.to_string();
     // A second start in one process (tests) keeps the first's.
@@ -77,7 +78,7 @@ pub(crate) fn end(asked: Box<Asked>, began: Instant, took: Took, errors: &[(i16,
 }
 
 /// Sends the last spans, and waits for that a few seconds at most.
-pub(crate) fn stop() {
+pub fn stop() {
     if let Some(exporter) = EXPORTER.get() {
         exporter.flush();
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 use std::time::Duration;
 
-use crate::http_client::Url;
+use crate::http::{Url, unescaped};
 
 type Map = BTreeMap<String, String>;
 
@@ -15,6 +15,8 @@ pub(super) struct Settings {
     /// The `ssl.…` settings for the collector.
     pub(super) tls: Map,
     pub(super) headers: Vec<(String, String)>,
+    /// Whether exports are in protobuf, and not in JSON.
+    pub(super) is_protobuf: bool,
     /// How long an export may take.
     pub(super) timeout: Duration,
     /// How long a span may wait for others.
@@ -44,7 +46,8 @@ impl Settings {
             _ if is_disabled => return Ok(None),
             None if otlp("ENDPOINT").is_none() => return Ok(None),
             Some("none") => return Ok(None),
-            None | Some("otlp") => {}
+            Some(all) if all.split(',').any(|one| one.trim() == "otlp") => {}
+            None => {}
             Some(other) => {
                 return Err(format!("OTEL_TRACES_EXPORTER={other}: only otlp and none are known"));
             }
@@ -84,6 +87,7 @@ impl Settings {
             url,
             tls,
             headers: pairs(otlp("HEADERS").unwrap_or_default()),
+            is_protobuf: otlp("PROTOCOL") == Some("http/protobuf"),
             timeout: Duration::from_millis(timeout_ms),
             delay: Duration::from_millis(of_queue("OTEL_BSP_SCHEDULE_DELAY", 5_000)?),
             batch_max: size("OTEL_BSP_MAX_EXPORT_BATCH_SIZE", 512)?,
@@ -134,19 +138,6 @@ fn pairs(text: &str) -> Vec<(String, String)> {
     let all = text.split(',').filter_map(|pair| pair.split_once('='));
     let plain = |text: &str| unescaped(text.trim()).replace(|letter: char| letter.is_control(), "");
     all.map(|(key, value)| (plain(key), plain(value))).filter(|(key, _)| !key.is_empty()).collect()
-}
-
-fn unescaped(text: &str) -> String {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let [first, more @ ..] = rest {
-        let code = more.get(..2).filter(|_| *first == b'%');
-        let code =
-            code.and_then(|code| u8::from_str_radix(std::str::from_utf8(code).ok()?, 16).ok());
-        bytes.push(code.unwrap_or(*first));
-        rest = if code.is_some() { &more[2..] } else { more };
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
 }
 
 #[cfg(test)]

@@ -25,7 +25,7 @@ fn collector(answers: &'static [&'static str]) -> (String, std::thread::JoinHand
                 let mut piece = [0; 4096];
                 let count = stream.read(&mut piece).expect("more");
                 assert!(count > 0, "the export is cut: {text}");
-                text.push_str(std::str::from_utf8(&piece[..count]).expect("it is text"));
+                text.extend(piece[..count].iter().map(|byte| char::from(byte & 0x7f)));
             }
             let answer = format!("HTTP/1.1 {answer}\r\nContent-Length: 0\r\n\r\n");
             stream.write_all(answer.as_bytes()).expect("it is read");
@@ -58,7 +58,7 @@ fn span(took: Took, error: Option<ErrorCode>) -> Span {
 
 #[test]
 fn a_collector_gets_requests_with_their_stages() {
-    let (address, collector) = collector(&["503 Service Unavailable", "200 OK"]);
+    let (address, collector) = collector(&["503 Busy\r\nRetry-After: 0", "200 OK"]);
     let exporter = exporter(&address, &[("OTEL_EXPORTER_OTLP_HEADERS", "api-key=secret")]);
     let took = Took { queued_us: 10, handled_us: 500, waited_from_us: Some(100) };
     exporter.send(span(took, Some(ErrorCode::NotLeaderOrFollower)));
@@ -68,7 +68,7 @@ fn a_collector_gets_requests_with_their_stages() {
     assert_eq!(exports[0], exports[1], "it is repeated");
     let (head, body) = exports[1].split_once("\r\n\r\n").expect("a head");
     assert!(head.starts_with("POST /v1/traces HTTP/1.1\r\n"), "{head}");
-    assert!(head.contains("\r\napi-key: secret\r\n"), "{head}");
+    assert!(head.lines().any(|line| line == "Api-Key: secret"), "{head}");
     let body: Value = serde_json::from_str(body).expect("it is JSON");
     let spans = body["resourceSpans"][0]["scopeSpans"][0]["spans"].as_array().expect("a list");
     let names: Vec<_> = spans.iter().map(|span| span["name"].as_str().expect("a name")).collect();
@@ -85,6 +85,28 @@ fn a_collector_gets_requests_with_their_stages() {
     for value in ["User:ann", "orders", "127.0.0.1", "NOT_LEADER_OR_FOLLOWER"] {
         assert!(attributes.contains(value), "{value} is not in {attributes}");
     }
+}
+
+#[test]
+fn a_collector_gets_the_encoding_that_it_takes() {
+    for (protocol, answers) in
+        [("http/protobuf", &["200 OK"][..]), ("", &["415 Unsupported", "200 OK"][..])]
+    {
+        let (address, collector) = collector(answers);
+        let exporter = exporter(&address, &[("OTEL_EXPORTER_OTLP_PROTOCOL", protocol)]);
+        let took = Took { queued_us: 10, handled_us: 500, waited_from_us: Some(100) };
+        exporter.send(span(took, Some(ErrorCode::NotLeaderOrFollower)));
+        exporter.flush();
+        let export = collector.join().expect("all came").pop().expect("there is one");
+        assert!(export.contains("application/x-protobuf") && export.contains("\x2a\x07Produce"));
+    }
+}
+
+#[test]
+fn an_answer_in_json_may_count_refused_spans() {
+    let answer = br#"{"partialSuccess": {"rejectedSpans": "3", "errorMessage": "old"}}"#;
+    assert_eq!(exporter::refused_in_json(answer), Some((3, "old".to_owned())));
+    assert_eq!(exporter::refused_in_json(br#"{"partialSuccess": {}}"#), None);
 }
 
 #[test]

@@ -152,10 +152,10 @@ async fn attend(
     service: &Service,
 ) -> std::io::Result<()> {
     stream.set_nodelay(true)?;
-    let Some(tls) = tls else { return serve(stream, peer.ip(), service).await };
+    let Some(tls) = tls else { return serve(Box::new(stream), peer.ip(), service).await };
     let acceptor = tokio_rustls::TlsAcceptor::from(tls.config());
     let stream = timeout(HANDSHAKE_MAX, acceptor.accept(stream)).await??;
-    serve(stream, peer.ip(), service).await
+    serve(Box::new(stream), peer.ip(), service).await
 }
 
 /// Reads certificates again that have changed, and forgets sessions that are over.

@@ -8,7 +8,7 @@ use crate::error::ErrorCode;
 /// See the module.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Fault {
-    pub(super) status: &'static str,
+    pub(super) status: u16,
     pub(super) code: &'static str,
     pub(super) message: String,
 }
@@ -19,34 +19,34 @@ impl Fault {
 
     /// The page has asked for something that makes no sense.
     pub(super) fn wrong(message: impl Into<String>) -> Self {
-        Self { status: "400 Bad Request", code: "INVALID_REQUEST", message: message.into() }
+        Self { status: 400, code: "INVALID_REQUEST", message: message.into() }
     }
 
     /// Nobody has logged in, or the session is over.
     pub(super) fn login(message: impl Into<String>) -> Self {
-        Self { status: "401 Unauthorized", code: Self::LOGIN, message: message.into() }
+        Self { status: 401, code: Self::LOGIN, message: message.into() }
     }
 
     /// The request does not come from a page of this console.
     pub(super) fn foreign(message: impl Into<String>) -> Self {
-        Self { status: "403 Forbidden", code: "FOREIGN", message: message.into() }
+        Self { status: 403, code: "FOREIGN", message: message.into() }
     }
 
     /// There is nothing of this name.
     pub(super) fn unknown(message: impl Into<String>) -> Self {
-        Self { status: "404 Not Found", code: "NOT_FOUND", message: message.into() }
+        Self { status: 404, code: "NOT_FOUND", message: message.into() }
     }
 
     /// The user may not see this.
     pub(super) fn denied(message: impl Into<String>) -> Self {
         let code = ErrorCode::ClusterAuthorizationFailed.name();
-        Self { status: "403 Forbidden", code, message: message.into() }
+        Self { status: 403, code, message: message.into() }
     }
 
     /// Too much is asked at once.
     pub(super) fn busy() -> Self {
         let message = "The console is busy. Try again.".to_owned();
-        Self { status: "503 Service Unavailable", code: "BUSY", message }
+        Self { status: 503, code: "BUSY", message }
     }
 
     pub(super) fn to_json(&self) -> Value {
@@ -62,22 +62,20 @@ impl From<ClientError> for Fault {
             ClientError::Api(error) => {
                 Self { status: status(error.code), code: error.code.name(), message }
             }
-            ClientError::Timeout(_) => {
-                Self { status: "504 Gateway Timeout", code: "TIMEOUT", message }
-            }
-            _ => Self { status: "502 Bad Gateway", code: "UNREACHABLE", message },
+            ClientError::Timeout(_) => Self { status: 504, code: "TIMEOUT", message },
+            _ => Self { status: 502, code: "UNREACHABLE", message },
         }
     }
 }
 
-fn status(code: ErrorCode) -> &'static str {
+fn status(code: ErrorCode) -> u16 {
     match code {
         ErrorCode::TopicAuthorizationFailed
         | ErrorCode::GroupAuthorizationFailed
         | ErrorCode::ClusterAuthorizationFailed
-        | ErrorCode::TransactionalIdAuthorizationFailed => "403 Forbidden",
-        ErrorCode::UnknownTopicOrPartition | ErrorCode::GroupIdNotFound => "404 Not Found",
-        _ => "422 Unprocessable Content",
+        | ErrorCode::TransactionalIdAuthorizationFailed => 403,
+        ErrorCode::UnknownTopicOrPartition | ErrorCode::GroupIdNotFound => 404,
+        _ => 422,
     }
 }
 
@@ -95,11 +93,11 @@ mod tests {
     fn a_refusal_is_told_from_a_mistake() {
         let fault = |code: ErrorCode| check(code.code(), None).expect_err("it is an error");
         let denied = fault(ErrorCode::TopicAuthorizationFailed);
-        assert_eq!((denied.status, denied.code), ("403 Forbidden", "TOPIC_AUTHORIZATION_FAILED"));
+        assert_eq!((denied.status, denied.code), (403, "TOPIC_AUTHORIZATION_FAILED"));
         assert!(!denied.message.is_empty());
-        assert_eq!(fault(ErrorCode::GroupIdNotFound).status, "404 Not Found");
-        assert_eq!(fault(ErrorCode::NonEmptyGroup).status, "422 Unprocessable Content");
+        assert_eq!(fault(ErrorCode::GroupIdNotFound).status, 404);
+        assert_eq!(fault(ErrorCode::NonEmptyGroup).status, 422);
         assert_eq!(check(0, None), Ok(()));
-        assert_eq!(Fault::from(ClientError::Login("no".into())).status, "401 Unauthorized");
+        assert_eq!(Fault::from(ClientError::Login("no".into())).status, 401);
     }
 }

@@ -7,7 +7,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::digest::{SHA256, digest};
 
 use super::reply::Reply;
-use crate::net::http::Request;
+use crate::http::Head;
 
 const HTML: &str = "text/html; charset=utf-8";
 const CSS: &str = "text/css; charset=utf-8";
@@ -64,13 +64,13 @@ static TAGS: LazyLock<Vec<String>> = LazyLock::new(|| {
 });
 
 /// The file that a browser asks for.
-pub(super) fn page(request: &Request<'_>) -> Reply {
+pub(super) fn page(request: &Head) -> Reply {
     let Some(at) = FILES.iter().position(|file| file.path == request.path) else {
-        return Reply::text("404 Not Found", "there is no such page\n");
+        return Reply::text(404, "there is no such page\n");
     };
     let (file, tag) = (&FILES[at], TAGS[at].clone());
     let is_known = request.header("If-None-Match").is_some_and(|known| known.contains(&tag));
-    let (status, text) = if is_known { ("304 Not Modified", "") } else { ("200 OK", file.text) };
+    let (status, text) = if is_known { (304, "") } else { (200, file.text) };
     let body = text.as_bytes().to_vec();
     Reply { status, content_type: file.content_type, body, tag: Some(tag), cookie: None }
 }
@@ -79,19 +79,31 @@ pub(super) fn page(request: &Request<'_>) -> Reply {
 mod tests {
     use super::*;
 
-    fn get(path: &str, headers: &str) -> Reply {
-        page(&Request::parse(&format!("GET {path} HTTP/1.1\r\n{headers}\r\n")))
+    fn get(path: &str, tag: &str) -> Reply {
+        page(&Head::new("GET", path).with(&[("If-None-Match", tag)]))
     }
 
     #[test]
     fn a_browser_loads_a_page_once() {
         let first = get("/", "");
-        assert_eq!((first.status, first.content_type), ("200 OK", HTML));
+        assert_eq!((first.status, first.content_type), (200, HTML));
         let tag = first.tag.expect("it may be kept");
-        let again = get("/", &format!("If-None-Match: {tag}\r\n"));
-        assert!(again.status.starts_with("304") && again.body.is_empty());
-        assert!(get("/main.js", &format!("If-None-Match: {tag}\r\n")).status.starts_with("200"));
-        assert!(get("/../Cargo.toml", "").status.starts_with("404"));
+        let again = get("/", &tag);
+        assert!(again.status == 304 && again.body.is_empty());
+        assert_eq!((get("/main.js", &tag).status, get("/../Cargo.toml", "").status), (200, 404));
+    }
+
+    /// A proxy may have the console below a path.
+    #[test]
+    fn pages_name_each_other_by_relative_addresses() {
+        let paths = FILES.iter().map(|file| file.path).filter(|path| *path != "/");
+        for path in paths.chain(["/api/"]) {
+            for (file, before) in
+                FILES.iter().flat_map(|file| ['"', '`', '('].map(|one| (file, one)))
+            {
+                assert!(!file.text.contains(&format!("{before}{path}")), "{}: {path}", file.path);
+            }
+        }
     }
 
     /// The policy would stop what breaks these rules, and the page with it.

@@ -5,13 +5,13 @@
 //! session's token in a header, which a foreign page can neither know nor set.
 
 use super::fault::Fault;
-use crate::net::http::Request;
+use crate::http::Head;
 
 /// The header that has the session's token.
 pub(super) const TOKEN: &str = "X-Console-Token";
 
 /// Refuses a request that goes to a name which is not this console's. Addresses and `localhost` always are.
-pub(super) fn check_host(request: &Request<'_>, names: &[String]) -> Result<(), Fault> {
+pub(super) fn check_host(request: &Head, names: &[String]) -> Result<(), Fault> {
     match request.has_own_host(names) {
         true => Ok(()),
         false => Err(Fault::foreign(format!(
@@ -22,22 +22,34 @@ pub(super) fn check_host(request: &Request<'_>, names: &[String]) -> Result<(), 
 }
 
 /// Refuses a call that a page of another origin has made.
-pub(super) fn check_origin(request: &Request<'_>) -> Result<(), Fault> {
-    let host = request.header("Host").unwrap_or_default();
-    let origin = request.header("Origin").and_then(|origin| origin.split_once("://"));
-    let is_own = origin.is_none_or(|(_, from)| from.eq_ignore_ascii_case(host));
-    let site = request.header("Sec-Fetch-Site").unwrap_or("same-origin");
+pub(super) fn check_origin(request: &Head, names: &[String]) -> Result<(), Fault> {
+    let site = request.header("Sec-Fetch-Site");
     // A browser asks before it sends a foreign page's request with this type, and never gets the permission.
-    let kind = request.header("Content-Type").unwrap_or_default();
-    match is_own && site == "same-origin" && kind.starts_with("application/json") {
+    let is_json =
+        request.header("Content-Type").is_some_and(|it| it.starts_with("application/json"));
+    if !is_json || site.is_some_and(|site| site != "same-origin") {
+        return Err(Fault::foreign("Only the console's own pages may ask this."));
+    }
+    let Some(name) = request.origin() else { return Ok(()) };
+    let whole = request.header("Origin").and_then(|origin| origin.split_once("://"));
+    let host = request.header("Host").unwrap_or_default();
+    // A proxy may put its own target into `Host`, or drop the port. Then the page must have a name of this console, or
+    // an address for which the browser says that the call goes to the page's own origin.
+    let is_own = whole.is_some_and(|(_, from)| from.eq_ignore_ascii_case(host))
+        || names.iter().any(|known| known.eq_ignore_ascii_case(name))
+        || site.is_some() && Head::is_own_name(name, names);
+    match is_own {
         true => Ok(()),
-        false => Err(Fault::foreign("Only the console's own pages may ask this.")),
+        false => Err(Fault::foreign(format!(
+            "Only the console's own pages may ask this. If {name:?} is a proxy for it, add that to console.host.names."
+        ))),
     }
 }
 
-/// The value of a cookie.
-pub(super) fn cookie<'a>(request: &Request<'a>, name: &str) -> Option<&'a str> {
-    let mut all = request.header("Cookie")?.split(';').filter_map(|one| one.split_once('='));
+/// The value of a cookie. A proxy that speaks HTTP/2 to the browser may pass each on in a header of its own.
+pub(super) fn cookie<'a>(request: &'a Head, name: &str) -> Option<&'a str> {
+    let all = request.headers("Cookie").flat_map(|line| line.split(';'));
+    let mut all = all.filter_map(|one| one.split_once('='));
     all.find(|(known, _)| known.trim() == name).map(|(_, value)| value.trim())
 }
 
@@ -45,34 +57,41 @@ pub(super) fn cookie<'a>(request: &Request<'a>, name: &str) -> Option<&'a str> {
 mod tests {
     use super::*;
 
-    fn request(headers: &str) -> String {
-        format!("POST /api/topics HTTP/1.1\r\n{headers}\r\n\r\n")
+    const SAME: (&str, &str) = ("Sec-Fetch-Site", "same-origin");
+
+    fn passes(headers: &[(&str, &str)]) -> bool {
+        let usual = [("Host", "127.0.0.1:8080"), ("Content-Type", "application/json")];
+        let head = Head::new("POST", "/api/topics").with(headers).with(&usual);
+        check_origin(&head, &["kafka.example".to_owned()]).is_ok()
     }
 
     #[test]
     fn another_page_cannot_make_calls() {
-        let passes = |headers: &str| {
-            let head = request(&format!("Host: 127.0.0.1:8080\r\n{headers}"));
-            check_origin(&Request::parse(&head)).is_ok()
-        };
-        let json = "Content-Type: application/json";
-        assert!(passes(json));
-        assert!(passes(&format!("{json}\r\nOrigin: http://127.0.0.1:8080")));
-        assert!(!passes("Content-Type: text/plain"));
+        assert!(passes(&[]) && passes(&[("Origin", "http://127.0.0.1:8080")]));
         for foreign in [
-            "Origin: http://127.0.0.1:9000",
-            "Origin: http://evil.example",
-            "Sec-Fetch-Site: cross-site",
-            "Sec-Fetch-Site: same-site",
+            ("Content-Type", "text/plain"),
+            ("Origin", "http://127.0.0.1:9000"),
+            ("Origin", "http://evil.example"),
+            ("Sec-Fetch-Site", "cross-site"),
+            ("Sec-Fetch-Site", "same-site"),
         ] {
-            assert!(!passes(&format!("{json}\r\n{foreign}")), "{foreign}");
+            assert!(!passes(&[foreign]), "{foreign:?}");
         }
     }
 
     #[test]
+    fn a_proxy_may_change_the_host() {
+        let origin = ("Origin", "https://kafka.example:8443");
+        assert!(passes(&[origin]) && passes(&[origin, ("Host", "kafka.example")]));
+        assert!(passes(&[("Origin", "http://localhost:9000"), SAME]));
+        assert!(!passes(&[origin, ("Sec-Fetch-Site", "same-site")]), "a page at another port");
+        assert!(!passes(&[("Origin", "http://evil.example"), SAME]), "its name leads to the proxy");
+    }
+
+    #[test]
     fn a_cookie_is_found_among_others() {
-        let head = request("Cookie: a=1; console-8080=x=y ;b=2");
-        let request = Request::parse(&head);
+        let cookies = [("Cookie", "c=3"), ("Cookie", "a=1; console-8080=x=y ;b=2")];
+        let request = Head::new("POST", "/api/topics").with(&cookies);
         assert_eq!(cookie(&request, "console-8080"), Some("x=y"));
         assert_eq!(cookie(&request, "console"), None);
     }

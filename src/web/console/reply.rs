@@ -11,7 +11,7 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
 /// See the module.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Reply {
-    pub(super) status: &'static str,
+    pub(super) status: u16,
     pub(super) content_type: &'static str,
     pub(super) body: Vec<u8>,
     /// The tag by which a browser asks whether its copy is still good; none for what it must not keep.
@@ -21,49 +21,38 @@ pub(super) struct Reply {
 }
 
 impl Reply {
-    pub(super) fn json(status: &'static str, body: &Value) -> Self {
+    pub(super) fn json(status: u16, body: &Value) -> Self {
         let content_type = "application/json; charset=utf-8";
         Self { status, content_type, body: body.to_string().into_bytes(), ..Self::default() }
     }
 
-    pub(super) fn text(status: &'static str, text: &str) -> Self {
+    pub(super) fn text(status: u16, text: &str) -> Self {
         let content_type = "text/plain; charset=utf-8";
         Self { status, content_type, body: text.as_bytes().to_vec(), ..Self::default() }
     }
 
-    /// The bytes to send; without the body for a request that wants only the head.
-    pub(super) fn into_bytes(mut self, keeps_open: bool, only_head: bool) -> Vec<u8> {
-        let mut head = format!(
-            "HTTP/1.1 {}\r\nContent-Type: {}\r\nContent-Security-Policy: {POLICY}\r\n\
-             X-Content-Type-Options: nosniff\r\nReferrer-Policy: no-referrer\r\n\
-             Cross-Origin-Resource-Policy: same-origin\r\nCross-Origin-Opener-Policy: same-origin\r\n",
-            self.status, self.content_type,
-        );
-        // A browser's own copy keeps its own length.
-        if !self.status.starts_with("304") {
-            head.push_str(&format!("Content-Length: {}\r\n", self.body.len()));
-        }
-        match &self.tag {
-            Some(tag) => head.push_str(&format!("Cache-Control: no-cache\r\nETag: {tag}\r\n")),
-            None => head.push_str("Cache-Control: no-store\r\n"),
-        }
-        if let Some(cookie) = &self.cookie {
-            head.push_str(&format!("Set-Cookie: {cookie}\r\n"));
-        }
-        head.push_str(if keeps_open { "\r\n" } else { "Connection: close\r\n\r\n" });
-        if only_head {
-            return head.into_bytes();
-        }
-        // In front of the body, which may be too large to be there twice.
-        self.body.splice(..0, head.into_bytes());
-        self.body
+    /// The names and values of its headers.
+    pub(super) fn headers(&self) -> Vec<(&'static str, String)> {
+        let fixed = [
+            ("Content-Type", self.content_type),
+            ("Content-Security-Policy", POLICY),
+            ("X-Content-Type-Options", "nosniff"),
+            ("Referrer-Policy", "no-referrer"),
+            ("Cross-Origin-Resource-Policy", "same-origin"),
+            ("Cross-Origin-Opener-Policy", "same-origin"),
+            ("Cache-Control", if self.tag.is_some() { "no-cache" } else { "no-store" }),
+        ];
+        let mut headers = Vec::from(fixed.map(|(name, value)| (name, value.to_owned())));
+        headers.extend(self.tag.clone().map(|tag| ("ETag", tag)));
+        headers.extend(self.cookie.clone().map(|cookie| ("Set-Cookie", cookie)));
+        headers
     }
 }
 
 impl From<Result<Value, Fault>> for Reply {
     fn from(outcome: Result<Value, Fault>) -> Self {
         match outcome {
-            Ok(body) => Self::json("200 OK", &body),
+            Ok(body) => Self::json(200, &body),
             Err(fault) => Self::json(fault.status, &fault.to_json()),
         }
     }
@@ -75,15 +64,13 @@ mod tests {
 
     #[test]
     fn every_response_is_guarded_and_only_pages_are_kept() {
-        let text = |reply: &Reply| {
-            String::from_utf8(reply.clone().into_bytes(false, false)).expect("the body is text")
-        };
-        let answer = text(&Reply::from(Err(Fault::busy())));
-        assert!(answer.starts_with("HTTP/1.1 503 "), "{answer}");
-        assert!(answer.contains("Content-Security-Policy: default-src 'none'"), "{answer}");
-        assert!(answer.contains("no-store") && answer.contains("Connection: close"), "{answer}");
-        let page = Reply { tag: Some("\"7\"".to_owned()), ..Reply::text("200 OK", "hello") };
-        assert!(text(&page).contains("ETag: \"7\"") && text(&page).ends_with("\r\n\r\nhello"));
-        assert!(page.into_bytes(true, true).ends_with(b"\r\n\r\n"));
+        let has =
+            |reply: &Reply, name, value: &str| reply.headers().contains(&(name, value.to_owned()));
+        let answer = Reply::from(Err(Fault::busy()));
+        assert_eq!(answer.status, 503);
+        assert!(has(&answer, "Content-Security-Policy", POLICY));
+        assert!(has(&answer, "Cache-Control", "no-store"));
+        let page = Reply { tag: Some("\"7\"".to_owned()), ..Reply::text(200, "hello") };
+        assert!(has(&page, "ETag", "\"7\"") && has(&page, "Cache-Control", "no-cache"));
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
 use super::fault::Fault;
@@ -16,7 +16,7 @@ use super::reply::Reply;
 use super::sessions::{Session, Sessions};
 use super::{files, routes};
 use crate::clock::Clock;
-use crate::net::http::Request;
+use crate::http::Head;
 use crate::supervision::StatusTree;
 use crate::types::NodeId;
 
@@ -46,7 +46,7 @@ pub(super) struct Service {
     /// The name of the session's cookie. Consoles of several nodes on one machine must not share one.
     cookie: String,
     has_tls: bool,
-    unread_kib: Semaphore,
+    unread_kib: Arc<Semaphore>,
 }
 
 #[derive(Deserialize)]
@@ -64,15 +64,15 @@ impl Service {
     ) -> Self {
         let sessions = Sessions::new(gate.needs_login(), node.clock.monotonic());
         let (cookie, unread_kib) =
-            (format!("vltava-console-{port}"), Semaphore::new(UNREAD_KIB_MAX as usize));
+            (format!("vltava-console-{port}"), Arc::new(Semaphore::new(UNREAD_KIB_MAX as usize)));
         Self { gate, node, sessions, names, cookie, has_tls, unread_kib }
     }
 
     /// Room for an answer of this size until its browser has read it; none while others take too much. The longest one
     /// has it alone.
-    pub(super) fn room_for(&self, bytes: usize) -> Option<SemaphorePermit<'_>> {
+    pub(super) fn room_for(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
         let kib = u32::try_from(bytes.div_ceil(1024)).unwrap_or(u32::MAX).min(UNREAD_KIB_MAX);
-        self.unread_kib.try_acquire_many(kib).ok()
+        self.unread_kib.clone().try_acquire_many_owned(kib).ok()
     }
 
     /// Forgets the sessions that are over.
@@ -81,18 +81,18 @@ impl Service {
     }
 
     /// Whether the request has the cookie and the token of a session.
-    pub(super) fn knows(&self, request: &Request<'_>) -> bool {
+    pub(super) fn knows(&self, request: &Head) -> bool {
         let cookie = guard::cookie(request, &self.cookie);
         let session = self.sessions.find(cookie, self.node.clock.monotonic());
         session.is_some_and(|session| request.header(guard::TOKEN) == Some(&*session.token))
     }
 
     /// The response to `request`, from the browser at `peer`.
-    pub(super) async fn respond(&self, request: &Request<'_>, body: &[u8], peer: IpAddr) -> Reply {
+    pub(super) async fn respond(&self, request: &Head, body: &[u8], peer: IpAddr) -> Reply {
         if let Err(fault) = guard::check_host(request, &self.names) {
             return Reply::text(fault.status, &fault.message);
         }
-        match (request.method, request.path.strip_prefix("/api/")) {
+        match (&*request.method, request.path.strip_prefix("/api/")) {
             ("GET" | "HEAD", None) => files::page(request),
             ("POST", Some(name)) => {
                 match timeout(CALL_MAX, self.call(name, request, body, peer)).await {
@@ -100,12 +100,12 @@ impl Service {
                     Err(_) => Err(Fault::busy()).into(),
                 }
             }
-            _ => Reply::text("405 Method Not Allowed", "pages are for GET, calls for POST\n"),
+            _ => Reply::text(405, "pages are for GET, calls for POST\n"),
         }
     }
 
-    async fn call(&self, name: &str, request: &Request<'_>, body: &[u8], peer: IpAddr) -> Reply {
-        if let Err(fault) = guard::check_origin(request) {
+    async fn call(&self, name: &str, request: &Head, body: &[u8], peer: IpAddr) -> Reply {
+        if let Err(fault) = guard::check_origin(request, &self.names) {
             return Err(fault).into();
         }
         let now_ms = self.node.clock.monotonic();
@@ -172,9 +172,10 @@ impl Service {
         }
     }
 
+    /// Without `Path` it is for the folder of the calls alone, wherever a proxy has put that.
     fn set_cookie(&self, value: &str, more: &str) -> String {
         let secure = if self.has_tls { "; Secure" } else { "" };
-        format!("{}={value}; Path=/; HttpOnly; SameSite=Strict{secure}{more}", self.cookie)
+        format!("{}={value}; HttpOnly; SameSite=Strict{secure}{more}", self.cookie)
     }
 }
 
@@ -196,12 +197,11 @@ pub(super) mod tests {
         Service::new(Arc::new(gate), node, Vec::new(), (8080, false))
     }
 
-    async fn ask(service: &Service, name: &str, headers: &str) -> (&'static str, Value) {
-        let head = format!(
-            "POST /api/{name} HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n{headers}\r\n"
-        );
-        let peer = Ipv4Addr::LOCALHOST.into();
-        let reply = service.respond(&Request::parse(&head), b"{}", peer).await;
+    async fn ask(service: &Service, name: &str, headers: &str) -> (u16, Value) {
+        let usual = [("Host", "localhost"), ("Content-Type", "application/json")];
+        let headers: Vec<_> = headers.lines().filter_map(|line| line.split_once(": ")).collect();
+        let head = Head::new("POST", &format!("/api/{name}")).with(&usual).with(&headers);
+        let reply = service.respond(&head, b"{}", Ipv4Addr::LOCALHOST.into()).await;
         (reply.status, serde_json::from_slice(&reply.body).expect("it is JSON"))
     }
 
@@ -233,14 +233,14 @@ pub(super) mod tests {
     async fn a_call_needs_the_token_of_its_session() {
         let service = service(&[]);
         let (status, session) = ask(&service, "session", "").await;
-        assert_eq!((status, &session["login"]), ("200 OK", &Value::Bool(false)));
-        assert_eq!(ask(&service, "actors", "").await.0, "401 Unauthorized");
+        assert_eq!((status, &session["login"]), (200, &Value::Bool(false)));
+        assert_eq!(ask(&service, "actors", "").await.0, 401);
         let token = session["token"].as_str().expect("there is one");
         let token = format!("X-Console-Token: {token}\r\n");
-        assert_eq!(ask(&service, "nothing", &token).await.0, "404 Not Found");
-        assert_eq!(ask(&service, "topic", &token).await.0, "400 Bad Request");
+        assert_eq!(ask(&service, "nothing", &token).await.0, 404);
+        assert_eq!(ask(&service, "topic", &token).await.0, 400);
         let foreign = format!("{token}Origin: http://evil.example\r\n");
-        assert_eq!(ask(&service, "topics", &foreign).await.0, "403 Forbidden");
+        assert_eq!(ask(&service, "topics", &foreign).await.0, 403);
     }
 
     #[tokio::test]
@@ -253,7 +253,7 @@ pub(super) mod tests {
         let service = service(&settings);
         let (_, session) = ask(&service, "session", "").await;
         assert_eq!((&session["login"], &session["token"]), (&Value::Bool(true), &Value::Null));
-        assert_eq!(ask(&service, "topics", "X-Console-Token: \r\n").await.0, "401 Unauthorized");
-        assert_eq!(ask(&service, "login", "").await.0, "400 Bad Request");
+        assert_eq!(ask(&service, "topics", "X-Console-Token: \r\n").await.0, 401);
+        assert_eq!(ask(&service, "login", "").await.0, 400);
     }
 }

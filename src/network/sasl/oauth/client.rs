@@ -21,7 +21,7 @@ use super::jwt::Jwt;
 use super::source::{Address, Watched, is_on, number, setting};
 use super::{PACKAGE, is_extension, is_token, unsecured};
 use crate::clock::Clock;
-use crate::http_client::{self, Request, Url};
+use crate::http::{self, Request, Url};
 use crate::logging::Seldom;
 use crate::sasl::jaas::Module;
 use crate::sasl::{Lookup, Mechanism};
@@ -59,7 +59,7 @@ enum Source {
 }
 
 struct Credentials {
-    endpoint: http_client::Endpoint,
+    endpoint: http::Endpoint,
     form: Form,
     /// The times to connect and to answer.
     timeouts: [Duration; 2],
@@ -245,9 +245,9 @@ impl Credentials {
     fn load(url: Url, form: Form, module: &Module, settings: Lookup<'_>) -> Result<Self, String> {
         let time =
             |key: &str, default: u64| number(settings, key, default).map(Duration::from_millis);
-        let default_ms = http_client::TIMEOUT.as_secs() * 1000;
+        let default_ms = http::TIMEOUT.as_secs() * 1000;
         Ok(Self {
-            endpoint: http_client::Endpoint::new(url, &module.options)?,
+            endpoint: http::Endpoint::new(url, &module.options)?,
             form,
             timeouts: [
                 time("sasl.login.connect.timeout.ms", default_ms)?,
@@ -344,7 +344,7 @@ impl Credentials {
         ];
         headers.extend(self.form.authorization.as_deref().map(|proof| ("Authorization", proof)));
         let body = self.form.body(now_ms).map_err(|error| (error, true))?;
-        let request = Request { headers: &headers, body: Some(&body) };
+        let request = Request { headers: &headers, body: Some(body.as_bytes()) };
         let response =
             self.endpoint.send(&request, self.timeouts).await.map_err(|error| (error, false))?;
         let answer: Value = serde_json::from_slice(&response.body).unwrap_or_default();
@@ -404,15 +404,15 @@ mod tests {
         let url = Url::parse(&url).expect("it is an address");
         let held = Held { token: "old".to_owned(), renew_at_ms: 10, expires_at_ms: 100 };
         let credentials = Arc::new(Credentials {
-            endpoint: http_client::Endpoint::new(url, &BTreeMap::new()).expect("it needs nothing"),
+            endpoint: http::Endpoint::new(url, &BTreeMap::new()).expect("it needs nothing"),
             form: Form {
                 authorization: None,
                 start: String::new(),
                 assertions: None,
                 end: String::new(),
             },
-            timeouts: [http_client::TIMEOUT; 2],
-            retry: [http_client::TIMEOUT; 2],
+            timeouts: [http::TIMEOUT; 2],
+            retry: [http::TIMEOUT; 2],
             last: Mutex::new(Some(held)),
             turn: Arc::default(),
         });

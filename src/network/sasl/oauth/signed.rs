@@ -17,7 +17,7 @@ use super::BadToken;
 use super::jwt::Jwt;
 use super::keys::{Keys, NoProof};
 use super::source::{Address, Watched, is_on, number, setting};
-use crate::http_client::{self, Endpoint, Request};
+use crate::http::{self, Endpoint, Request};
 use crate::sasl::Lookup;
 use crate::sasl::jaas::Module;
 use crate::types::Millis;
@@ -194,7 +194,7 @@ impl Fetched {
             return Ok(());
         }
         let request = Request { headers: &[("Accept", "application/json")], body: None };
-        let response = self.endpoint.send(&request, [http_client::TIMEOUT; 2]).await?;
+        let response = self.endpoint.send(&request, [http::TIMEOUT; 2]).await?;
         if response.status != 200 {
             return Err(format!("status {}", response.status));
         }

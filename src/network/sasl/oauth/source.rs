@@ -7,7 +7,7 @@ use std::time::SystemTime;
 
 use parking_lot::Mutex;
 
-use crate::http_client::Url;
+use crate::http::Url;
 use crate::sasl::{ALLOWED_URLS, JAVA_ALLOWED_FILES, JAVA_ALLOWED_URLS, Lookup, Mechanism};
 
 /// The value of a setting that is an address.

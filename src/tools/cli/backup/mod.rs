@@ -4,6 +4,7 @@
 mod leaders;
 mod manifest;
 mod place;
+mod progress;
 mod restore;
 mod s3;
 mod save;
@@ -26,7 +27,7 @@ const RESTORE: Program =
 /// Makes a backup, or lists those that are there.
 pub(super) fn run_backup(args: &[String]) -> i32 {
     command::execute(&BACKUP, args, async |parsed| {
-        let place = Place::new(parsed.value("to").unwrap_or_default())?;
+        let place = Place::new(parsed.value("to").unwrap_or_default(), !parsed.has("list"))?;
         if parsed.has("list") {
             list(&place).await?
         } else {
@@ -91,7 +92,7 @@ async fn restore(parsed: &Parsed) -> Result<(), Exception> {
         is_whole: parsed.value("topics").is_none(),
         replication_factor: factor.transpose()?,
     };
-    let place = Place::new(parsed.value("from").unwrap_or_default())?;
+    let place = Place::new(parsed.value("from").unwrap_or_default(), false)?;
     let name = match parsed.value("backup") {
         Some(name) => name.to_owned(),
         None => place.backups().await?.pop().ok_or_else(|| terse("there is no backup"))?,

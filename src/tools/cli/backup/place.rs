@@ -4,9 +4,10 @@
 //! backups.json                  the names of all backups, the oldest first
 //! backups/NAME.json             one backup: see `manifest`
 //! records/TOPIC_ID/PARTITION/…  its records, which later backups share
+//! unfinished.json               the files of a backup that has failed: see `progress`
 //! ```
 //!
-//! A file is never changed once it is there, but for the list of names, which is written last.
+//! The files of a backup are never changed once they are there. The list of names is written last.
 
 use std::io::{ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
@@ -25,12 +26,14 @@ pub(super) enum Place {
 }
 
 impl Place {
-    /// The place of `s3://BUCKET/PREFIX`, or of a path.
-    pub(super) fn new(text: &str) -> Result<Self, Exception> {
+    /// The place of `s3://BUCKET/PREFIX`, or of a path. Only a writer changes anything there.
+    pub(super) fn new(text: &str, is_writer: bool) -> Result<Self, Exception> {
         match text.strip_prefix("s3://") {
-            Some(bucket) => Bucket::new(bucket, &|name| std::env::var(name).ok())
-                .map(|bucket| Self::Bucket(Box::new(bucket)))
-                .map_err(terse),
+            Some(bucket) => {
+                Bucket::new(bucket, Box::new(|name| std::env::var(name).ok()), is_writer)
+                    .map(|bucket| Self::Bucket(Box::new(bucket)))
+                    .map_err(terse)
+            }
             None if text.contains("://") => {
                 Err(terse(format!("{text}: a place is a directory or s3://BUCKET/PREFIX")))
             }

@@ -9,6 +9,7 @@ use std::ops::ControlFlow;
 use super::leaders::{find_leader, is_led, lost, no_leader};
 use super::manifest::{Acl, FORMAT, File, Manifest, Partition, Position, Quota, Topic};
 use super::place::Place;
+use super::progress::Progress;
 use crate::cli::acls::describe_all;
 use crate::cli::consumer::Chunk;
 use crate::cli::groups::every_group;
@@ -40,14 +41,31 @@ const SET_FOR_TOPIC: i8 = 1;
 pub(super) async fn save(
     cluster: &mut Cluster,
     place: &Place,
+    backup: (&str, Millis),
+    topics: &IncludeList,
+    tell: impl FnMut(String),
+) -> Result<(Manifest, usize), Exception> {
+    let last = place.backups().await?.pop();
+    let previous = match &last {
+        Some(name) => place.find(name).await?.unwrap_or_default(),
+        None => Manifest::default(),
+    };
+    let mut progress = Progress::read(place, last).await;
+    let saved = save_after((previous, &mut progress), cluster, place, backup, topics, tell).await;
+    if saved.is_err() {
+        progress.keep(place).await;
+    }
+    saved
+}
+
+async fn save_after(
+    (previous, progress): (Manifest, &mut Progress),
+    cluster: &mut Cluster,
+    place: &Place,
     (name, now): (&str, Millis),
     topics: &IncludeList,
     mut tell: impl FnMut(String),
 ) -> Result<(Manifest, usize), Exception> {
-    let previous = match place.backups().await?.last() {
-        Some(name) => place.find(name).await?.unwrap_or_default(),
-        None => Manifest::default(),
-    };
     // Offsets first: the records before them are there when these are read.
     let mut without = await_coordinators(cluster).await.err();
     let mut groups = groups(cluster, topics).await?;
@@ -61,7 +79,7 @@ pub(super) async fn save(
         keep_unlisted(&mut groups, &previous.groups);
     }
     let answer = cluster.metadata(None, false).await?;
-    let mut saver = Saver { cluster, place, name, previous };
+    let mut saver = Saver { cluster, place, name, previous, progress };
     for topic in answer.topics {
         let name = topic.name.clone().unwrap_or_default();
         if !is_internal_topic(&name) && topics.includes(&name)? {
@@ -176,6 +194,7 @@ struct Saver<'a> {
     /// The backup's name.
     name: &'a str,
     previous: Manifest,
+    progress: &'a mut Progress,
 }
 
 impl Saver<'_> {
@@ -194,9 +213,10 @@ impl Saver<'_> {
             name,
             partitions: Vec::new(),
         };
-        let known = match saved.is_compacted() || topic.topic_id.is_zero() {
-            true => Vec::new(),
-            false => self.previous.partitions(&saved.name, &saved.id).to_vec(),
+        let is_shared = !saved.is_compacted() && !topic.topic_id.is_zero();
+        let known = match is_shared {
+            true => self.previous.partitions(&saved.name, &saved.id).to_vec(),
+            false => Vec::new(),
         };
         let mut known = known.into_iter();
         let mut partitions: Vec<_> =
@@ -204,8 +224,13 @@ impl Saver<'_> {
         partitions.sort_unstable();
         for partition in partitions {
             let at = TopicPartition::new(saved.name.clone(), partition);
-            let known = known.next().unwrap_or_default();
-            saved.partitions.push(self.partition(&at, &saved.id, known).await?);
+            let folder = format!("{}/{partition}", saved.id);
+            if !is_shared {
+                self.progress.forget(&folder);
+            }
+            let known = known.next().unwrap_or_default().files;
+            let files = self.progress.files(&folder).unwrap_or(known);
+            saved.partitions.push(self.partition(&at, &folder, files, is_shared).await?);
         }
         Ok(saved)
     }
@@ -216,15 +241,16 @@ impl Saver<'_> {
         Ok(answer.topics.iter().all(|topic| topic.error_code != gone))
     }
 
+    /// Adds the new records to `files`. `is_shared` says whether a later backup may take them up.
     async fn partition(
         &mut self,
         at: &TopicPartition,
-        topic_id: &str,
-        known: Partition,
+        folder: &str,
+        mut files: Vec<File>,
+        is_shared: bool,
     ) -> Result<Partition, Exception> {
         let start = self.offset(at, EARLIEST).await?;
         let end = self.offset(at, LATEST).await?;
-        let mut files = known.files;
         files.retain(|file| file.until > start);
         // An unclean election has cut the log: nobody knows what else it has changed.
         if let Some(last) = files.last()
@@ -253,12 +279,14 @@ impl Saver<'_> {
             }
             let bytes = &pending.bytes;
             if bytes.len() >= FILE_BYTES || next >= end && !bytes.is_empty() {
-                let name =
-                    format!("records/{topic_id}/{}/{from:020}.{}.log", at.partition, self.name);
+                let name = format!("records/{folder}/{from:020}.{}.log", self.name);
                 self.place.put(&name, bytes).await?;
                 let (bytes, crc) = (bytes.len() as u64, checksum(bytes));
                 let Pending { last, epoch, .. } = std::mem::take(&mut pending);
                 files.push(File { name, until: next.min(end), last, epoch, bytes, crc });
+                if is_shared {
+                    self.progress.add(self.place, folder, &files).await;
+                }
                 from = next;
             }
         }

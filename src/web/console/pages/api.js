@@ -2,7 +2,8 @@
 
 import { parse, stringify } from "./json.js";
 
-const KEY = "vltava-token";
+// One proxy may have several consoles, each below a path of its own.
+const KEY = `vltava-token${location.pathname}`;
 
 /** Only this page has it. Servers at other ports of the host get the session's cookie as well. */
 let token = sessionStorage.getItem(KEY) ?? "";
@@ -14,7 +15,7 @@ export const events = new EventTarget();
 export async function call(name, body = {}) {
   let response;
   try {
-    response = await fetch(`/api/${name}`, {
+    response = await fetch(`./api/${name}`, {
       method: "POST",
       headers: { "Content-Type": "application/json", "X-Console-Token": token },
       body: stringify(body),

@@ -24,7 +24,7 @@ function header(current) {
   const entry = ([path, [title]]) =>
     h("a", { href: to(path), "aria-current": path === current && "page" }, title);
   const user = known.login && [h("span", {}, known.user), h("button", { onclick: logOut }, "Log out")];
-  const brand = h("a", { class: "brand", href: "#/" }, h("img", { src: "/icon.svg", alt: "" }), "Vltava");
+  const brand = h("a", { class: "brand", href: "#/" }, h("img", { src: "./icon.svg", alt: "" }), "Vltava");
   document.getElementById("top").replaceChildren(
     brand,
     h("nav", { "aria-label": "Pages" }, Object.entries(PAGES).map(entry)),

@@ -1,0 +1,301 @@
+//! Requests to another server, each on a connection of its own, and answers of a bounded size.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::{BodyExt as _, Full};
+use hyper::client::conn::http1::{Builder, Connection, SendRequest};
+use hyper::header::HeaderMap;
+use hyper_util::rt::TokioIo;
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
+
+use super::proxy::{Proxies, Proxy};
+use super::{Stream, Url, explain};
+use crate::config::java_switch;
+use crate::dial::{self, Buffers};
+use crate::tls;
+use crate::types::host_port;
+
+/// The time to connect, and that for the answer, where no setting says otherwise.
+pub const TIMEOUT: Duration = Duration::from_secs(10);
+/// The largest answer with a token or with keys.
+const ANSWER_MAX: usize = 1 << 20;
+/// As in Java.
+const REDIRECTIONS_MAX: usize = 20;
+/// Headers of each request that has no others of these names. Firewalls refuse requests without the first two.
+const USUAL_HEADERS: [(&str, &str); 4] = [
+    ("User-Agent", concat!("vltava/", env!("CARGO_PKG_VERSION"))),
+    ("Accept", "*/*"),
+    ("Accept-Encoding", "identity"),
+    ("Connection", "close"),
+];
+
+type Outgoing = hyper::Request<Full<Bytes>>;
+
+/// A server, and the way to it.
+pub struct Endpoint {
+    /// The address.
+    pub url: Url,
+    /// Trusted authorities. None for `http:`.
+    tls: Option<tls::Client>,
+    pub(super) proxies: Proxies,
+}
+
+/// Any request.
+#[derive(Clone)]
+pub struct Message<'a> {
+    /// `GET`, `POST` and so on.
+    pub method: &'a str,
+    /// The path with the query.
+    pub path: &'a str,
+    /// Names and values.
+    pub headers: &'a [(&'a str, &'a str)],
+    /// The body, if it has one.
+    pub body: Option<Bytes>,
+    /// The largest body of the answer, in bytes.
+    pub answer_max: usize,
+}
+
+/// A GET, or a POST if it has a body.
+pub struct Request<'a> {
+    /// Names and values.
+    pub headers: &'a [(&'a str, &'a str)],
+    /// The body of a POST.
+    pub body: Option<&'a [u8]>,
+}
+
+/// An answer.
+#[derive(Debug)]
+pub struct Response {
+    /// 200 and so on.
+    pub status: u16,
+    /// The content.
+    pub body: Vec<u8>,
+    headers: HeaderMap,
+}
+
+impl Response {
+    /// The value of a header.
+    pub fn header(&self, name: &str) -> Option<&str> {
+        self.headers.get(name)?.to_str().ok()
+    }
+
+    /// The pause that a busy server asks for, if it gives it in seconds.
+    pub fn retry_after(&self) -> Option<Duration> {
+        self.header("retry-after")?.parse().ok().map(Duration::from_secs)
+    }
+}
+
+impl Endpoint {
+    /// A server that is reached through the proxy of the environment, if that has one. `options` has the `ssl.…`
+    /// settings for it.
+    pub fn new(url: Url, options: &BTreeMap<String, String>) -> Result<Self, String> {
+        let tls = url
+            .is_secure
+            .then(|| tls::Client::load(&|key| options.get(key).cloned()))
+            .transpose()?;
+        let proxies = Proxies::read(&java_switch, &|name| std::env::var(name).ok());
+        if let Err(why) = proxies.choose(&url) {
+            tracing::warn!("{why}");
+        }
+        Ok(Self { url, tls, proxies })
+    }
+
+    /// The same server without any proxy.
+    pub fn direct(self) -> Self {
+        Self { proxies: Proxies::default(), ..self }
+    }
+
+    /// Sends a request to the endpoint's address. The two times are those to connect and to answer.
+    ///
+    /// A GET follows redirections within one protocol, as in Java. A POST has secrets, so it follows only those that
+    /// stay on the server and keep the method.
+    pub async fn send(
+        &self,
+        request: &Request<'_>,
+        times: [Duration; 2],
+    ) -> Result<Response, String> {
+        let (mut url, mut headers) = (self.url.clone(), request.headers.to_vec());
+        let body = request.body.map(Bytes::copy_from_slice);
+        for _ in 0..=REDIRECTIONS_MAX {
+            let message = Message {
+                method: if body.is_some() { "POST" } else { "GET" },
+                path: url.path(),
+                headers: &headers,
+                body: body.clone(),
+                answer_max: ANSWER_MAX,
+            };
+            let response = self.call_at(&url, &message, times).await?;
+            let (301..=303 | 307 | 308, Some(location)) =
+                (response.status, response.header("location"))
+            else {
+                return Ok(response);
+            };
+            let next = url.join(location).ok_or("it redirects to something that is no address")?;
+            let stays = next.origin().eq_ignore_ascii_case(&url.origin());
+            let may_follow = match body {
+                Some(_) => stays && response.status >= 307,
+                None => next.is_secure == url.is_secure,
+            };
+            if !may_follow {
+                return Err(format!("status {}: it has moved to {next}", response.status));
+            }
+            headers.retain(|(name, _)| stays || name.eq_ignore_ascii_case("Accept"));
+            url = next;
+        }
+        Err("it redirects without end".to_owned())
+    }
+
+    /// Sends any request to the endpoint's server, and follows no redirection.
+    pub async fn call(
+        &self,
+        message: &Message<'_>,
+        times: [Duration; 2],
+    ) -> Result<Response, String> {
+        self.call_at(&self.url, message, times).await
+    }
+
+    async fn call_at(
+        &self,
+        url: &Url,
+        message: &Message<'_>,
+        times: [Duration; 2],
+    ) -> Result<Response, String> {
+        let proxy = self.proxies.choose(url);
+        let usable = proxy.as_ref().ok().and_then(Option::as_ref);
+        self.call_by(usable, url, message, times).await.map_err(|error| match &proxy {
+            Ok(None) => error,
+            Ok(Some(Proxy { url, setting, .. })) => {
+                format!("{error} (through the proxy {} of {setting})", url.host())
+            }
+            Err(why) => format!("{error} ({why})"),
+        })
+    }
+
+    async fn call_by(
+        &self,
+        proxy: Option<&Proxy>,
+        url: &Url,
+        message: &Message<'_>,
+        [connect, answer]: [Duration; 2],
+    ) -> Result<Response, String> {
+        // In a tunnel the request is for the server alone.
+        let request = outgoing(url, message, proxy.filter(|_| !url.is_secure))?;
+        let next = proxy.map_or(url, |proxy| &proxy.url);
+        let connecting = async {
+            let addresses = dial::addresses((next.host.as_str(), next.port)).await?;
+            dial::connect(addresses, Buffers::default()).await
+        };
+        let connected = timeout(connect, connecting).await.map_err(|_| "no connection in time")?;
+        let (stream, attempt) = connected.map_err(|error| error.to_string())?;
+        let answered = async {
+            let mut stream: Box<dyn Stream> = Box::new(stream);
+            if let Some(tls) = &self.tls {
+                if let Some(proxy) = proxy {
+                    stream = tunnel(stream, url, proxy).await?;
+                }
+                let connector = TlsConnector::from(tls.config());
+                let secure = connector.connect(tls.server_name(&url.host)?, stream).await;
+                stream = Box::new(secure.map_err(|error| tls::explain(&error))?);
+            }
+            exchange(stream, request, message.answer_max).await
+        };
+        let response = timeout(answer, answered).await.map_err(|_| "no answer in time")??;
+        // After an error of this server another address may do better.
+        if response.status < 500 {
+            attempt.answered();
+        }
+        Ok(response)
+    }
+}
+
+/// The request in hyper's form. `proxy` is one that passes it on in clear text.
+fn outgoing(url: &Url, message: &Message<'_>, proxy: Option<&Proxy>) -> Result<Outgoing, String> {
+    let origin = proxy.map(|_| url.origin()).unwrap_or_default();
+    let target = format!("{origin}{}", message.path);
+    let mut request = hyper::Request::builder().method(message.method).uri(target);
+    let is_given =
+        |name: &str| message.headers.iter().any(|(given, _)| given.eq_ignore_ascii_case(name));
+    let (host, length) = (url.host(), message.body.as_ref().map(|body| body.len().to_string()));
+    let own = [
+        Some(("Host", host.as_str())),
+        length.as_deref().map(|length| ("Content-Length", length)),
+        proxy.and_then(|proxy| Some(("Proxy-Authorization", proxy.authorization.as_deref()?))),
+    ];
+    let own = own.into_iter().flatten().chain(USUAL_HEADERS).filter(|(name, _)| !is_given(name));
+    for (name, value) in own.chain(message.headers.iter().copied()) {
+        request = request.header(name, value);
+    }
+    let body = Full::new(message.body.clone().unwrap_or_default());
+    request.body(body).map_err(|error| format!("the request cannot be sent: {error}"))
+}
+
+type Ends = (SendRequest<Full<Bytes>>, Connection<TokioIo<Box<dyn Stream>>, Full<Bytes>>);
+
+async fn begin(stream: Box<dyn Stream>) -> Result<Ends, String> {
+    let mut builder = Builder::new();
+    // Some old servers and proxies know headers only in their usual spelling.
+    builder.title_case_headers(true).allow_obsolete_multiline_headers_in_responses(true);
+    builder.handshake(TokioIo::new(stream)).await.map_err(|error| explain(&error))
+}
+
+/// Has the proxy at the other end of `stream` connect it to the server of `url`.
+async fn tunnel(
+    stream: Box<dyn Stream>,
+    url: &Url,
+    proxy: &Proxy,
+) -> Result<Box<dyn Stream>, String> {
+    let target = host_port(&url.host, url.port);
+    let mut request = hyper::Request::connect(&target).header("Host", &target);
+    let proof = proxy.authorization.as_deref().map(|proof| ("Proxy-Authorization", proof));
+    for (name, value) in proof.into_iter().chain([USUAL_HEADERS[0]]) {
+        request = request.header(name, value);
+    }
+    let request = request.body(Full::default()).map_err(|error| error.to_string())?;
+    let (mut sender, connection) = begin(stream).await?;
+    let asking = async {
+        let status = sender.send_request(request).await.map_err(|error| explain(&error))?.status();
+        match status.is_success() {
+            true => Ok(()),
+            false => Err(format!("the proxy answers {status}")),
+        }
+    };
+    let driving = async { connection.without_shutdown().await.map_err(|error| explain(&error)) };
+    let ((), parts) = tokio::try_join!(asking, driving)?;
+    // In TLS the client speaks first, so nothing has come behind the proxy's answer.
+    Ok(parts.io.into_inner())
+}
+
+async fn exchange(
+    stream: Box<dyn Stream>,
+    request: Outgoing,
+    answer_max: usize,
+) -> Result<Response, String> {
+    let (mut sender, connection) = begin(stream).await?;
+    let asking = async {
+        let response = sender.send_request(request).await.map_err(|error| explain(&error))?;
+        let (head, mut incoming) = response.into_parts();
+        let mut body = Vec::new();
+        while let Some(frame) = incoming.frame().await {
+            let frame = frame.map_err(|error| format!("the answer is cut: {}", explain(&error)))?;
+            let piece = frame.into_data().unwrap_or_default();
+            if body.len() + piece.len() > answer_max {
+                return Err("the answer is too long".to_owned());
+            }
+            body.extend_from_slice(&piece);
+        }
+        Ok(Response { status: head.status.as_u16(), body, headers: head.headers })
+    };
+    let driving = async {
+        // The request or its answer gets each error that matters.
+        let _ = connection.await;
+        std::future::pending().await
+    };
+    tokio::select! {
+        biased;
+        answer = asking => answer,
+        never = driving => never,
+    }
+}

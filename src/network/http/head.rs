@@ -1,0 +1,104 @@
+//! The head of a request that a server has received, and the name by which it was asked. Pure.
+
+use std::net::IpAddr;
+
+/// The head of a request.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Head {
+    /// `GET`, `POST` and so on.
+    pub method: String,
+    /// Without the query.
+    pub path: String,
+    query: String,
+    headers: Vec<(String, String)>,
+}
+
+impl Head {
+    /// A head without headers. `target` is the path with the query.
+    pub fn new(method: &str, target: &str) -> Self {
+        let (path, query) = target.split_once('?').unwrap_or((target, ""));
+        let (method, path, query) = (method.to_owned(), path.to_owned(), query.to_owned());
+        Self { method, path, query, headers: Vec::new() }
+    }
+
+    /// The same with more headers.
+    pub fn with(mut self, headers: &[(&str, &str)]) -> Self {
+        let owned = headers.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+        self.headers.extend(owned);
+        self
+    }
+
+    /// The values of all headers of this name, which may be in any case.
+    pub fn headers(&self, name: &'static str) -> impl Iterator<Item = &str> {
+        let found = self.headers.iter().filter(move |(known, _)| known.eq_ignore_ascii_case(name));
+        found.map(|(_, value)| value.as_str())
+    }
+
+    /// The value of the first header of this name.
+    pub fn header(&self, name: &'static str) -> Option<&str> {
+        self.headers(name).next()
+    }
+
+    /// The value of a parameter of the query, as it was sent.
+    pub fn parameter(&self, name: &str) -> Option<&str> {
+        self.query.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
+    }
+
+    /// The name in `Host`, without its port and brackets.
+    pub fn host(&self) -> &str {
+        bare(self.header("Host").unwrap_or_default())
+    }
+
+    /// The name in `Origin`, without its protocol, port and brackets.
+    pub fn origin(&self) -> Option<&str> {
+        Some(bare(self.header("Origin")?.split_once("://")?.1))
+    }
+
+    /// Whether a name is one that no stranger controls: an address, `localhost`, or one of `names`. By a name of its
+    /// own that leads here (DNS rebinding), a foreign page could read the answers.
+    pub fn is_own_name(name: &str, names: &[String]) -> bool {
+        name.parse::<IpAddr>().is_ok()
+            || name.eq_ignore_ascii_case("localhost")
+            || names.iter().any(|known| known.eq_ignore_ascii_case(name))
+    }
+
+    /// Whether the name in `Host` is such a one.
+    pub fn has_own_host(&self, names: &[String]) -> bool {
+        Self::is_own_name(self.host(), names)
+    }
+}
+
+fn bare(host: &str) -> &str {
+    let name = match host.rsplit_once(':') {
+        Some((name, port)) if port.bytes().all(|digit| digit.is_ascii_digit()) => name,
+        _ => host,
+    };
+    name.strip_prefix('[').and_then(|name| name.strip_suffix(']')).unwrap_or(name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_names_that_no_stranger_controls_lead_here() {
+        let names = ["console.example.org".to_owned()];
+        let passes =
+            |host: &str| Head::new("GET", "/").with(&[("host", host)]).has_own_host(&names);
+        for ours in [
+            "127.0.0.1:8080",
+            "[::1]:8080",
+            "[::1]",
+            "10.0.0.7",
+            "localhost",
+            "LocalHost:1",
+            "Console.example.org:8080",
+        ] {
+            assert!(passes(ours), "{ours}");
+        }
+        for foreign in ["", "evil.example:8080", "localhost.evil.example", "127.0.0.1.evil.example"]
+        {
+            assert!(!passes(foreign), "{foreign}");
+        }
+    }
+}

@@ -1,0 +1,157 @@
+//! The time limits of a server's connection. hyper has none for a peer that takes nothing of a response.
+
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::Instant;
+
+use super::{Limits, Stream};
+
+enum Phase {
+    /// Between two requests, since this time.
+    Idle(Instant),
+    /// A head arrives: the times of its first and its latest piece.
+    Head(Instant, Instant),
+    /// The handler works, within limits of its own.
+    Handling,
+    /// The response leaves. `is_written` says that hyper has all of it.
+    Sending { deadline: Instant, is_written: bool },
+}
+
+/// The state of a connection, as far as its time limits depend on it.
+pub(super) struct Pace {
+    limits: Limits,
+    phase: Phase,
+    /// How long the peer may take nothing.
+    stall_max: Duration,
+    /// The time since which it takes nothing.
+    stalled: Option<Instant>,
+}
+
+impl Pace {
+    pub(super) fn new(limits: Limits) -> Self {
+        let now = Instant::now();
+        let phase =
+            if limits.idle_max.is_some() { Phase::Idle(now) } else { Phase::Head(now, now) };
+        Self { limits, phase, stall_max: limits.piece_max, stalled: None }
+    }
+
+    /// The time at which the connection is given up, unless something happens before.
+    pub(super) fn deadline(&self) -> Option<Instant> {
+        let Limits { idle_max, head_max, piece_max, .. } = self.limits;
+        let of_phase = match self.phase {
+            Phase::Idle(since) => Some(since + idle_max.unwrap_or(piece_max)),
+            Phase::Head(first, latest) => Some((first + head_max).min(latest + piece_max)),
+            Phase::Handling => None,
+            Phase::Sending { deadline, .. } => Some(deadline),
+        };
+        of_phase.into_iter().chain(self.stalled.map(|since| since + self.stall_max)).min()
+    }
+
+    /// Whether a request has come whose response has not left.
+    pub(super) const fn owes_response(&self) -> bool {
+        matches!(self.phase, Phase::Handling | Phase::Sending { .. })
+    }
+
+    pub(super) const fn handle(&mut self) {
+        self.phase = Phase::Handling;
+    }
+
+    pub(super) fn send(&mut self, deadline: Instant, patience: Duration) {
+        self.phase = Phase::Sending { deadline, is_written: false };
+        self.stall_max = patience.max(self.limits.piece_max);
+    }
+
+    /// Notes that hyper has taken the whole response.
+    pub(super) const fn written(&mut self) {
+        if let Phase::Sending { is_written, .. } = &mut self.phase {
+            *is_written = true;
+        }
+    }
+
+    fn received(&mut self) {
+        let now = Instant::now();
+        match self.phase {
+            Phase::Idle(_) => self.phase = Phase::Head(now, now),
+            Phase::Head(first, _) => self.phase = Phase::Head(first, now),
+            Phase::Handling | Phase::Sending { .. } => {}
+        }
+    }
+
+    fn flushed(&mut self) {
+        if matches!(self.phase, Phase::Sending { is_written: true, .. }) {
+            self.phase = Phase::Idle(Instant::now());
+        }
+    }
+}
+
+/// A stream that tells a [`Pace`] of its progress.
+pub(super) struct Paced {
+    pub(super) stream: Box<dyn Stream>,
+    pub(super) pace: Arc<Mutex<Pace>>,
+}
+
+impl Paced {
+    fn note<T>(&self, sent: Poll<T>) -> Poll<T> {
+        let mut pace = self.pace.lock();
+        pace.stalled = sent.is_pending().then(|| pace.stalled.unwrap_or_else(Instant::now));
+        sent
+    }
+}
+
+impl AsyncRead for Paced {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        room: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let before = room.filled().len();
+        let read = Pin::new(&mut self.stream).poll_read(cx, room);
+        if room.filled().len() > before {
+            self.pace.lock().received();
+        }
+        read
+    }
+}
+
+impl AsyncWrite for Paced {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(cx, &[IoSlice::new(bytes)])
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        pieces: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let sent = Pin::new(&mut self.stream).poll_write_vectored(cx, pieces);
+        self.note(sent)
+    }
+
+    /// Otherwise hyper copies responses into a buffer that stays as large as the largest.
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let flushed = Pin::new(&mut self.stream).poll_flush(cx);
+        if matches!(flushed, Poll::Ready(Ok(()))) {
+            self.pace.lock().flushed();
+        }
+        self.note(flushed)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let ended = Pin::new(&mut self.stream).poll_shutdown(cx);
+        self.note(ended)
+    }
+}

@@ -1,0 +1,211 @@
+//! Chooses the proxy for an address: by Java's switches if there is one for its protocol, else by the variables that
+//! most other programs read. Pure.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+
+use super::url::{Url, unescaped};
+
+const SWITCHES: [&str; 7] = [
+    "http.proxyHost",
+    "http.proxyPort",
+    "https.proxyHost",
+    "https.proxyPort",
+    "proxyHost",
+    "proxyPort",
+    "http.nonProxyHosts",
+];
+const VARIABLES: [&str; 6] =
+    ["http_proxy", "HTTP_PROXY", "https_proxy", "HTTPS_PROXY", "no_proxy", "NO_PROXY"];
+
+/// The switches and variables about proxies. They may have passwords, so they are never shown.
+#[derive(Default)]
+pub(super) struct Proxies(BTreeMap<&'static str, String>);
+
+/// A proxy that speaks HTTP.
+pub(super) struct Proxy {
+    pub(super) url: Url,
+    /// The value of `Proxy-Authorization`.
+    pub(super) authorization: Option<String>,
+    /// The switch or the variable that names it.
+    pub(super) setting: &'static str,
+}
+
+impl Proxies {
+    pub(super) fn read(
+        switch: &dyn Fn(&str) -> Option<String>,
+        variable: &dyn Fn(&str) -> Option<String>,
+    ) -> Self {
+        let switches = SWITCHES.into_iter().filter_map(|name| Some((name, switch(name)?)));
+        let variables = VARIABLES.into_iter().filter_map(|name| Some((name, variable(name)?)));
+        Self(switches.chain(variables).collect())
+    }
+
+    /// The first of these settings that is not empty, with its value.
+    fn first(&self, names: &[&'static str]) -> Option<(&'static str, &str)> {
+        let mut set = names.iter().filter_map(|name| Some((*name, self.0.get(name)?.trim())));
+        set.find(|(_, value)| !value.is_empty())
+    }
+
+    /// The proxy on the way to `url`; none for a direct connection. An error names a setting that cannot be used.
+    pub(super) fn choose(&self, url: &Url) -> Result<Option<Proxy>, String> {
+        let (host, port, variables) = match url.is_secure {
+            true => ("https.proxyHost", "https.proxyPort", ["https_proxy", "HTTPS_PROXY"]),
+            false => ("http.proxyHost", "http.proxyPort", ["http_proxy", "HTTP_PROXY"]),
+        };
+        let (setting, address) = if let Some((setting, name)) = self.first(&[host, "proxyHost"]) {
+            if self.is_direct_in_java(&url.host) {
+                return Ok(None);
+            }
+            let default = if url.is_secure { "443" } else { "80" };
+            let port = self.first(&[port, "proxyPort"]).map_or(default, |(_, port)| port);
+            (setting, crate::types::host_port(name.trim_matches(['[', ']']), port))
+        } else if let Some((setting, address)) = self.first(&variables) {
+            let exempt = self.first(&["no_proxy", "NO_PROXY"]).map_or("", |(_, list)| list);
+            let mut exempt = exempt.split([',', ' ']).filter(|entry| !entry.is_empty());
+            if is_local(&url.host) || exempt.any(|entry| is_exempt(entry, url)) {
+                return Ok(None);
+            }
+            (setting, address.to_owned())
+        } else {
+            return Ok(None);
+        };
+        let proxy = Proxy::parse(setting, &address);
+        proxy.map(Some).ok_or_else(|| format!("{setting} is ignored: it is not http://HOST:PORT"))
+    }
+
+    /// Java adds this machine to the list, unless the list is set and empty.
+    fn is_direct_in_java(&self, host: &str) -> bool {
+        let Some(list) = self.0.get("http.nonProxyHosts") else { return is_local(host) };
+        let host = host.to_ascii_lowercase();
+        let fits = |pattern: &str| {
+            let pattern = pattern.trim().trim_matches(['[', ']']).to_ascii_lowercase();
+            let bare = pattern.trim_matches('*');
+            match (pattern.starts_with('*'), pattern.ends_with('*')) {
+                (true, true) => host.contains(bare),
+                (true, false) => host.ends_with(bare),
+                (false, true) => host.starts_with(bare),
+                (false, false) => host == bare,
+            }
+        };
+        !list.is_empty() && (is_local(&host) || list.split('|').any(fits))
+    }
+}
+
+impl Proxy {
+    /// Reads `[http://][USER:PASSWORD@]HOST[:PORT]`.
+    fn parse(setting: &'static str, address: &str) -> Option<Self> {
+        let (protocol, rest) = address.split_once("://").unwrap_or(("http", address));
+        let (user, host) = rest.rsplit_once('@').map_or((None, rest), |(a, b)| (Some(a), b));
+        let url = Url::parse(&format!("{protocol}://{host}")).filter(|url| !url.is_secure)?;
+        let authorization = user.map(|user| {
+            let colon = if user.contains(':') { "" } else { ":" };
+            format!("Basic {}", STANDARD.encode(unescaped(user) + colon))
+        });
+        Some(Self { url, authorization, setting })
+    }
+}
+
+fn is_local(host: &str) -> bool {
+    host.eq_ignore_ascii_case("localhost")
+        || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback() || ip.is_unspecified())
+}
+
+/// Whether an entry of `NO_PROXY` fits: `*`, a network, or an address or a domain, each with a port or without.
+fn is_exempt(entry: &str, url: &Url) -> bool {
+    if let Some((network, bits)) = entry.split_once('/') {
+        return is_in_network(&url.host, network, bits).unwrap_or(false);
+    }
+    let port = format!(":{}", url.port);
+    let name = entry.strip_suffix(&port).unwrap_or(entry).trim_matches(['[', ']']);
+    let name = name.trim_start_matches(['*', '.']).to_ascii_lowercase();
+    let host = url.host.to_ascii_lowercase();
+    entry == "*" || host == name || host.ends_with(&format!(".{name}"))
+}
+
+fn is_in_network(host: &str, network: &str, bits: &str) -> Option<bool> {
+    let same_bits = match (host.parse::<IpAddr>().ok()?, network.parse::<IpAddr>().ok()?) {
+        (IpAddr::V4(one), IpAddr::V4(other)) => (one.to_bits() ^ other.to_bits()).leading_zeros(),
+        (IpAddr::V6(one), IpAddr::V6(other)) => (one.to_bits() ^ other.to_bits()).leading_zeros(),
+        _ => return None,
+    };
+    Some(same_bits >= bits.parse::<u32>().ok()?)
+}
+
+#[cfg(test)]
+impl Proxies {
+    /// Switches and variables in one list.
+    pub(super) fn of(settings: &[(&str, &str)]) -> Self {
+        let find = |name: &str| {
+            let found = settings.iter().find(|(known, _)| *known == name);
+            found.map(|(_, value)| (*value).to_owned())
+        };
+        Self::read(&find, &find)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The proxy's host and port, `direct`, or the error.
+    fn way(settings: &[(&str, &str)], url: &str) -> String {
+        match Proxies::of(settings).choose(&Url::parse(url).expect("an address")) {
+            Ok(Some(proxy)) => format!("{}:{}", proxy.url.host, proxy.url.port),
+            Ok(None) => "direct".to_owned(),
+            Err(why) => why,
+        }
+    }
+
+    #[test]
+    fn the_switches_of_java_win_over_variables() {
+        let settings = [
+            ("https.proxyHost", "java"),
+            ("http.nonProxyHosts", "*.inner.test|10.*"),
+            ("HTTPS_PROXY", "other:1"),
+            ("HTTP_PROXY", "http://plain:3128/"),
+        ];
+        for (url, expected) in [
+            ("https://idp.test", "java:443"),
+            ("http://idp.test", "plain:3128"),
+            ("https://idp.Inner.test", "direct"),
+            ("https://10.1.2.3", "direct"),
+            ("https://localhost", "direct"),
+        ] {
+            assert_eq!(way(&settings, url), expected, "{url}");
+        }
+        let all = [("proxyHost", "p"), ("proxyPort", "8"), ("http.nonProxyHosts", "")];
+        assert_eq!(way(&all, "http://127.0.0.1"), "p:8");
+    }
+
+    #[test]
+    fn no_proxy_names_domains_ports_and_networks() {
+        let exempt = "inner.test, .svc,store:9000,10.0.0.0/8,fd00::/8,[2001:db8::1]";
+        let settings = [("https_proxy", "p:1"), ("NO_PROXY", exempt)];
+        for direct in [
+            "inner.test",
+            "a.inner.test",
+            "a.svc",
+            "store:9000",
+            "10.9.9.9",
+            "[fd00::7]",
+            "[2001:db8::1]",
+            "[::1]",
+        ] {
+            assert_eq!(way(&settings, &format!("https://{direct}")), "direct", "{direct}");
+        }
+        for far in ["winner.test", "store", "11.0.0.1", "[fe00::7]"] {
+            assert_eq!(way(&settings, &format!("https://{far}")), "p:1", "{far}");
+        }
+        assert_eq!(way(&[("https_proxy", "p:1"), ("no_proxy", "*")], "https://a"), "direct");
+    }
+
+    #[test]
+    fn an_unusable_proxy_is_named_without_its_password() {
+        let why = way(&[("HTTPS_PROXY", "socks5://ann:secret@p:1")], "https://a");
+        assert!(why.contains("HTTPS_PROXY") && !why.contains("secret"), "{why}");
+    }
+}

@@ -1,0 +1,219 @@
+//! One connection of a server: gives its requests to a handler, one after the other, and sends the replies.
+
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::BodyExt as _;
+use hyper::body::{Body as _, Frame, Incoming, SizeHint};
+use hyper::server::conn::http1::Builder;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::pace::{Pace, Paced};
+use super::{Head, Stream, explain};
+
+/// A body leaves in pieces of this size.
+const PIECE_BYTES: usize = 64 * 1024;
+
+/// The limits of a connection.
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    /// The longest head of a request; hyper takes no limit below 8 KiB.
+    pub head_bytes_max: usize,
+    /// How long the next request may take to begin. None allows one request, whose time counts from the start.
+    pub idle_max: Option<Duration>,
+    /// How long a whole head may take. Letter by letter it would keep a place for days.
+    pub head_max: Duration,
+    /// How long the peer may send nothing of a request that has begun, or take nothing of a response.
+    pub piece_max: Duration,
+}
+
+/// Answers a request. It limits its own time.
+pub type Handler<'a> = dyn Fn(Head, Upload) -> Pin<Box<dyn Future<Output = Reply> + 'a>> + 'a;
+
+/// The body of a request, which has not been read yet.
+pub struct Upload {
+    incoming: Incoming,
+    piece_max: Duration,
+}
+
+/// The reason why the body of a request was not read.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Unread {
+    /// It is longer than allowed.
+    TooLong,
+    /// The peer is too slow.
+    TooSlow,
+    /// The peer is gone, or has sent something else than HTTP.
+    Broken,
+}
+
+impl Upload {
+    /// The whole body, if it has at most `bytes_max` and arrives within `time_max`.
+    pub async fn read(mut self, bytes_max: usize, time_max: Duration) -> Result<Vec<u8>, Unread> {
+        if self.incoming.size_hint().lower() > bytes_max as u64 {
+            return Err(Unread::TooLong);
+        }
+        let reading = async {
+            let mut body = Vec::new();
+            loop {
+                let frame = timeout(self.piece_max, self.incoming.frame()).await;
+                let Some(frame) = frame.map_err(|_| Unread::TooSlow)? else { return Ok(body) };
+                let piece = frame.map_err(|_| Unread::Broken)?.into_data().unwrap_or_default();
+                if body.len() + piece.len() > bytes_max {
+                    return Err(Unread::TooLong);
+                }
+                body.extend_from_slice(&piece);
+            }
+        };
+        timeout(time_max, reading).await.unwrap_or(Err(Unread::TooSlow))
+    }
+}
+
+/// A response. To a HEAD it goes without its body.
+pub struct Reply {
+    /// 200 and so on.
+    pub status: u16,
+    /// Names and values.
+    pub headers: Vec<(&'static str, String)>,
+    /// The content.
+    pub body: Body,
+    /// The time by which the peer must have taken all of it.
+    pub deadline: Instant,
+    /// How long the peer may take nothing of it, if that is longer than [`Limits::piece_max`].
+    pub patience: Duration,
+}
+
+/// The content of a response, piece by piece.
+pub struct Body {
+    /// Makes the next piece; an empty one is the end.
+    next: Box<dyn FnMut() -> Vec<u8>>,
+    /// The bytes that are left, if that is known.
+    left: Option<usize>,
+}
+
+impl Body {
+    /// A content of a known length.
+    pub fn whole(bytes: Vec<u8>) -> Self {
+        let (length, mut at) = (bytes.len(), 0);
+        let next = move || {
+            let from = at;
+            at = length.min(from + PIECE_BYTES);
+            bytes[from..at].to_vec()
+        };
+        Self { next: Box::new(next), left: Some(length) }
+    }
+
+    /// A content that is made while it is sent. An empty piece is its end.
+    pub fn in_pieces(next: impl FnMut() -> Vec<u8> + 'static) -> Self {
+        Self { next: Box::new(next), left: None }
+    }
+
+    /// The same content, which keeps `permit` until its last piece leaves.
+    pub fn holding(self, permit: impl Sized + 'static) -> Self {
+        let Self { mut next, left } = self;
+        let next = move || {
+            let _held = &permit;
+            next()
+        };
+        Self { next: Box::new(next), left }
+    }
+}
+
+/// A [`Body`] for hyper.
+struct Sending {
+    body: Body,
+    /// Lets others work between two pieces, since the socket may never be full.
+    pause: Option<Pin<Box<dyn Future<Output = ()>>>>,
+    pace: Arc<Mutex<Pace>>,
+}
+
+impl hyper::body::Body for Sending {
+    type Data = Bytes;
+    type Error = std::convert::Infallible;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
+        if let Some(pause) = &mut self.pause {
+            ready!(pause.as_mut().poll(cx));
+        }
+        self.pause = Some(Box::pin(tokio::task::yield_now()));
+        let piece = (self.body.next)();
+        self.body.left = self.body.left.map(|left| left - piece.len());
+        Poll::Ready((!piece.is_empty()).then(|| Ok(Frame::data(piece.into()))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.left == Some(0)
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.left.map_or_else(SizeHint::new, |left| SizeHint::with_exact(left as u64))
+    }
+}
+
+impl Drop for Sending {
+    fn drop(&mut self) {
+        self.pace.lock().written();
+    }
+}
+
+/// Serves a peer until it goes, is too slow, or sends something else than HTTP. An error says why the peer did not get
+/// a whole response; port scanners and health checks that come and go without a request cause none.
+pub async fn serve(
+    stream: Box<dyn Stream>,
+    limits: Limits,
+    handler: &Handler<'_>,
+) -> Result<(), String> {
+    let pace = Arc::new(Mutex::new(Pace::new(limits)));
+    let stream: Box<dyn Stream> = Box::new(Paced { stream, pace: pace.clone() });
+    let service = service_fn(|request| respond(request, limits, handler, &pace));
+    let mut builder = Builder::new();
+    // A peer may close its side after the request, as `nc` does.
+    builder.half_close(true).keep_alive(limits.idle_max.is_some()).title_case_headers(true);
+    builder.header_read_timeout(None).max_buf_size(limits.head_bytes_max);
+    let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service));
+    let mut alarm = pin!(sleep(Duration::ZERO));
+    let ended = poll_fn(|cx| {
+        if let Poll::Ready(ended) = connection.as_mut().poll(cx) {
+            return Poll::Ready(ended.map_err(|error| explain(&error)));
+        }
+        let Some(deadline) = pace.lock().deadline() else { return Poll::Pending };
+        alarm.as_mut().reset(deadline);
+        alarm.as_mut().poll(cx).map(|()| Err("it takes the response too slowly".to_owned()))
+    });
+    let ended = ended.await;
+    let owes_response = pace.lock().owes_response();
+    if owes_response { ended } else { Ok(()) }
+}
+
+async fn respond(
+    request: hyper::Request<Incoming>,
+    limits: Limits,
+    handler: &Handler<'_>,
+    pace: &Arc<Mutex<Pace>>,
+) -> Result<hyper::Response<Sending>, hyper::http::Error> {
+    pace.lock().handle();
+    let (parts, incoming) = request.into_parts();
+    let target = parts.uri.path_and_query().map_or("", |target| target.as_str());
+    let mut head = Head::new(parts.method.as_str(), target);
+    for (name, value) in &parts.headers {
+        // The cookies of other programs on this host need not be ASCII.
+        head = head.with(&[(name.as_str(), &*String::from_utf8_lossy(value.as_bytes()))]);
+    }
+    let reply = handler(head, Upload { incoming, piece_max: limits.piece_max }).await;
+    pace.lock().send(reply.deadline, reply.patience);
+    let mut response = hyper::Response::builder().status(reply.status);
+    for (name, value) in reply.headers {
+        response = response.header(name, value);
+    }
+    response.body(Sending { body: reply.body, pause: None, pace: pace.clone() })
+}

@@ -1,0 +1,121 @@
+//! Addresses that begin with `http://` or `https://`. Pure.
+
+use std::fmt;
+
+/// An address. It never contains a password.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Url {
+    pub(super) is_secure: bool,
+    pub(super) host: String,
+    pub(super) port: u16,
+    /// The path with the query.
+    path: String,
+}
+
+impl fmt::Display for Url {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let protocol = if self.is_secure { "https" } else { "http" };
+        write!(f, "{protocol}://{}{}", crate::types::host_port(&self.host, self.port), self.path)
+    }
+}
+
+impl Url {
+    /// Reads an address that begins with `http://` or `https://`.
+    pub fn parse(text: &str) -> Option<Self> {
+        let (protocol, rest) = text.split_once("://")?;
+        let is_secure = protocol.eq_ignore_ascii_case("https");
+        if !is_secure && !protocol.eq_ignore_ascii_case("http")
+            || !text.bytes().all(|byte| byte.is_ascii_graphic())
+        {
+            return None;
+        }
+        let rest = rest.split('#').next()?;
+        let (authority, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
+        let after_ipv6 = authority.rfind(']').map_or(0, |end| end + 1);
+        let (host, port) = match authority[after_ipv6..].find(':') {
+            Some(at) => {
+                let (host, port) = authority.split_at(after_ipv6 + at);
+                (host, port[1..].parse().ok()?)
+            }
+            None => (authority, if is_secure { 443 } else { 80 }),
+        };
+        let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
+        let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
+        let is_host = !host.is_empty() && !host.contains(['@', '[', ']', '\\']);
+        is_host.then(|| Self { is_secure, host: host.to_owned(), port, path })
+    }
+
+    /// The header `Host`.
+    pub fn host(&self) -> String {
+        let host = crate::types::host_port(&self.host, self.port);
+        let is_default = self.port == if self.is_secure { 443 } else { 80 };
+        match host.rsplit_once(':') {
+            Some((host, _)) if is_default => host.to_owned(),
+            _ => host,
+        }
+    }
+
+    /// The path with the query.
+    pub fn path(&self) -> &str {
+        &self.path
+    }
+
+    /// The protocol, the host and the port, without a path.
+    pub fn origin(&self) -> String {
+        format!("{}://{}", if self.is_secure { "https" } else { "http" }, self.host())
+    }
+
+    /// The address that the header `Location` of an answer from this one names.
+    pub(super) fn join(&self, location: &str) -> Option<Self> {
+        let (origin, path) = (self.origin(), self.path.split('?').next()?);
+        let is_whole = location.split(['/', '?']).next()?.ends_with(':');
+        Self::parse(&match location.as_bytes() {
+            _ if is_whole => location.to_owned(),
+            [b'/', b'/', ..] => format!("{}:{location}", origin.split_once(':')?.0),
+            [b'/', ..] => format!("{origin}{location}"),
+            [b'?', ..] => format!("{origin}{path}{location}"),
+            _ => {
+                let (mut folder, mut rest) = (path.rsplit_once('/')?.0, location);
+                while let Some(inner) = rest.strip_prefix("../") {
+                    (folder, rest) = (folder.rsplit_once('/').unwrap_or_default().0, inner);
+                }
+                format!("{origin}{folder}/{}", rest.trim_start_matches("./"))
+            }
+        })
+    }
+}
+
+/// The text without its escapes, such as `%20`.
+pub fn unescaped(text: &str) -> String {
+    let mut bytes = Vec::with_capacity(text.len());
+    let mut rest = text.as_bytes();
+    while let [first, more @ ..] = rest {
+        let code = more.get(..2).filter(|_| *first == b'%');
+        let code =
+            code.and_then(|code| u8::from_str_radix(std::str::from_utf8(code).ok()?, 16).ok());
+        bytes.push(code.unwrap_or(*first));
+        rest = if code.is_some() { &more[2..] } else { more };
+    }
+    String::from_utf8_lossy(&bytes).into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_redirection_may_be_relative() {
+        let url = Url::parse("https://a.test/b/c/keys?x=1").expect("an address");
+        for (location, whole) in [
+            ("https://d.test:8443/e", "https://d.test:8443/e"),
+            ("//d.test/e", "https://d.test:443/e"),
+            ("/e?to=http://f", "https://a.test:443/e?to=http://f"),
+            ("?y=2", "https://a.test:443/b/c/keys?y=2"),
+            ("keys/", "https://a.test:443/b/c/keys/"),
+            ("../../../e", "https://a.test:443/e"),
+        ] {
+            assert_eq!(url.join(location).map(|url| url.to_string()).as_deref(), Some(whole));
+        }
+        assert_eq!(url.join("file:///keys"), None);
+    }
+}

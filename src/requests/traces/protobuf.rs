@@ -1,0 +1,132 @@
+//! OTLP's messages in protobuf, for collectors that take no JSON. Pure.
+
+use serde_json::Value;
+
+/// The wire types of protobuf.
+const VARINT: u64 = 0;
+const FIXED_64: u64 = 1;
+const BYTES: u64 = 2;
+
+enum Kind {
+    Message,
+    Text,
+    /// Bytes, which are hexadecimal in JSON.
+    Id,
+    Number,
+    Time,
+}
+
+/// The number and the kind of a field, by its name in JSON and that of the field around it.
+fn field(outer: &str, name: &str) -> Option<(u64, Kind)> {
+    Some(match (outer, name) {
+        (_, "resourceSpans" | "resource" | "scope") | ("resource", "attributes") => {
+            (1, Kind::Message)
+        }
+        (_, "scopeSpans" | "spans" | "value") => (2, Kind::Message),
+        ("scope", "name") | (_, "key" | "stringValue") => (1, Kind::Text),
+        (_, "version") => (2, Kind::Text),
+        (_, "intValue" | "code") => (3, Kind::Number),
+        (_, "traceId") => (1, Kind::Id),
+        (_, "spanId") => (2, Kind::Id),
+        (_, "parentSpanId") => (4, Kind::Id),
+        (_, "name") => (5, Kind::Text),
+        (_, "kind") => (6, Kind::Number),
+        (_, "startTimeUnixNano") => (7, Kind::Time),
+        (_, "endTimeUnixNano") => (8, Kind::Time),
+        (_, "attributes") => (9, Kind::Message),
+        (_, "status") => (15, Kind::Message),
+        _ => return None,
+    })
+}
+
+/// The export that `encode` has made.
+pub(super) fn export(json: &Value) -> Vec<u8> {
+    message("", json)
+}
+
+fn message(outer: &str, json: &Value) -> Vec<u8> {
+    let mut out = Vec::new();
+    for (name, value) in json.as_object().into_iter().flatten() {
+        let (number, kind) = field(outer, name).expect("the table has all fields of `encode`");
+        for value in value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice) {
+            let text = value.as_str().unwrap_or_default();
+            let integer = || value.as_i64().or_else(|| text.parse().ok()).unwrap_or(0);
+            let (wire_type, content) = match kind {
+                Kind::Message => (BYTES, message(name, value)),
+                Kind::Text => (BYTES, text.into()),
+                Kind::Id => (BYTES, unhex(text)),
+                Kind::Number => (VARINT, varint(integer() as u64)),
+                Kind::Time => (FIXED_64, integer().to_le_bytes().into()),
+            };
+            out.extend(varint(number << 3 | wire_type));
+            if wire_type == BYTES {
+                out.extend(varint(content.len() as u64));
+            }
+            out.extend(content);
+        }
+    }
+    out
+}
+
+fn unhex(text: &str) -> Vec<u8> {
+    let byte = |at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok();
+    (0..text.len()).step_by(2).filter_map(byte).collect()
+}
+
+fn varint(mut number: u64) -> Vec<u8> {
+    let mut out = Vec::new();
+    while number >= 0x80 {
+        out.push(number as u8 | 0x80);
+        number >>= 7;
+    }
+    out.push(number as u8);
+    out
+}
+
+fn read_varint(rest: &mut &[u8]) -> Option<u64> {
+    let last = rest.iter().take(10).position(|byte| *byte < 0x80)?;
+    let bytes = rest.split_off(..=last)?;
+    Some(bytes.iter().rev().fold(0, |number, byte| number << 7 | u64::from(byte & 0x7f)))
+}
+
+/// The number of spans that the collector has refused, and its reason, from the answer to an export.
+pub(super) fn refused(answer: &[u8]) -> Option<(u64, String)> {
+    let mut rest = answer.strip_prefix(&[0x0a])?;
+    read_varint(&mut rest)?;
+    let mut rest = rest.strip_prefix(&[0x08])?;
+    let count = read_varint(&mut rest)?;
+    let why = rest.strip_prefix(&[0x12]).and_then(|mut rest| {
+        let length = usize::try_from(read_varint(&mut rest)?).ok()?;
+        rest.get(..length)
+    });
+    Some((count, String::from_utf8_lossy(why.unwrap_or_default()).into_owned()))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn fields_have_the_numbers_of_otlp() {
+        let attributes = json!([{"key": "k", "value": {"intValue": "300"}}]);
+        let span = json!({
+            "traceId": "0a0b", "name": "n", "kind": 2, "endTimeUnixNano": "1",
+            "attributes": attributes, "status": {"code": 2},
+        });
+        let all = json!({"resourceSpans": [{
+            "resource": {"attributes": attributes},
+            "scopeSpans": [{"scope": {"name": "v"}, "spans": [span]}],
+        }]});
+        let attribute = "080a016b120318ac02";
+        let span = format!("0a020a0b2a016e30024101000000000000004a{attribute}7a021802");
+        assert_eq!(export(&all), unhex(&format!("0a350a0a0a{attribute}12270a030a01761220{span}")));
+    }
+
+    #[test]
+    fn an_answer_may_count_refused_spans() {
+        assert_eq!(refused(b"\x0a\x08\x08\xac\x02\x12\x03old"), Some((300, "old".to_owned())));
+        assert_eq!([refused(b""), refused(b"\x0a\x00"), refused(b"\x0a\xff")], [None, None, None]);
+    }
+}

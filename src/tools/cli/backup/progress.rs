@@ -1,0 +1,106 @@
+//! The files that a backup has written so far. If it fails or is killed, the next one takes them up.
+//!
+//! They are checked like those of a finished backup: a file counts only if the partition still has its last record.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::manifest::File;
+use super::place::Place;
+
+const NAME: &str = "unfinished.json";
+/// It is written after so many bytes of records, and a hundred times its own size: a bucket may keep each version.
+const BYTES_BETWEEN: u64 = 256 << 20;
+/// How long a failed backup tries to write it.
+const LAST_WRITE_MAX: Duration = Duration::from_secs(10);
+
+/// See the module.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct Progress {
+    /// The last finished backup. After a further one all this is out of date.
+    after: Option<String>,
+    /// All files of each partition that has new ones, by `TOPIC_ID/PARTITION`.
+    partitions: BTreeMap<String, Vec<File>>,
+    /// The bytes of records that are not in the stored form of this, and the size of that.
+    #[serde(skip)]
+    unnoted_bytes: u64,
+    #[serde(skip)]
+    stored_bytes: u64,
+}
+
+impl Progress {
+    /// The progress of failed backups since backup `after`. If it cannot be read, more is copied.
+    pub(super) async fn read(place: &Place, after: Option<String>) -> Self {
+        let bytes = place.get(NAME).await.ok().flatten().unwrap_or_default();
+        let found =
+            serde_json::from_slice::<Self>(&bytes).ok().filter(|found| found.after == after);
+        found.unwrap_or_else(|| Self { after, ..Self::default() })
+    }
+
+    /// The files of a partition, if a failed backup has added some.
+    pub(super) fn files(&self, partition: &str) -> Option<Vec<File>> {
+        self.partitions.get(partition).cloned()
+    }
+
+    /// Forgets a partition whose files no later backup may take up.
+    pub(super) fn forget(&mut self, partition: &str) {
+        self.partitions.remove(partition);
+    }
+
+    /// Notes that the last of a partition's files is new.
+    pub(super) async fn add(&mut self, place: &Place, partition: &str, files: &[File]) {
+        let Some((new, old)) = files.split_last() else { return };
+        let known = self.partitions.entry(partition.to_owned()).or_default();
+        if known.len() != old.len() || known.last() != old.last() {
+            *known = old.to_vec();
+        }
+        known.push(new.clone());
+        self.unnoted_bytes += new.bytes;
+        if self.unnoted_bytes >= BYTES_BETWEEN.max(100 * self.stored_bytes) {
+            self.write(place).await;
+        }
+    }
+
+    /// Writes the rest after a failure, which may be one of the place.
+    pub(super) async fn keep(&mut self, place: &Place) {
+        if self.unnoted_bytes > 0 {
+            let _ = tokio::time::timeout(LAST_WRITE_MAX, self.write(place)).await;
+        }
+    }
+
+    async fn write(&mut self, place: &Place) {
+        let bytes = serde_json::to_vec(self).expect("texts and numbers have a JSON form");
+        (self.unnoted_bytes, self.stored_bytes) = (0, bytes.len() as u64);
+        // The backup does not need it. A place that takes nothing fails the next file of records.
+        let _ = place.put(NAME, &bytes).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_files_of_a_failed_backup_count_until_one_is_finished() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let place = Place::Directory(folder.path().to_owned());
+        let read = async |after: &str| Progress::read(&place, Some(after.to_owned())).await;
+        let files = [(1, 1), (2, BYTES_BETWEEN), (3, 1)].map(|(until, bytes)| File {
+            until,
+            bytes,
+            ..File::default()
+        });
+        let mut progress = read("monday").await;
+        progress.add(&place, "t/0", &files[..2]).await;
+        progress.add(&place, "t/0", &files).await;
+        assert_eq!(read("monday").await.files("t/0").as_deref(), Some(&files[..2]), "it is killed");
+        progress.keep(&place).await;
+        assert_eq!(read("monday").await.files("t/0").as_deref(), Some(&files[..]), "it fails");
+        assert_eq!(read("tuesday").await.files("t/0"), None);
+        // The log was cut, and is copied anew.
+        progress.add(&place, "t/0", &files[2..]).await;
+        assert_eq!(progress.files("t/0").as_deref(), Some(&files[2..]));
+    }
+}

@@ -1,0 +1,97 @@
+//! Signs requests by version 4 of S3's scheme. Pure.
+
+use std::fmt::Write as _;
+
+use hmac::{Hmac, Mac as _};
+use sha2::{Digest as _, Sha256};
+
+use super::account::Keys;
+use crate::cli::time::iso;
+use crate::types::Millis;
+
+/// Names in lower case, and values.
+pub(super) type Headers = Vec<(&'static str, String)>;
+
+/// A request without a query.
+pub(super) struct Unsigned<'a> {
+    pub(super) method: &'a str,
+    pub(super) path: &'a str,
+    /// With `host`.
+    pub(super) headers: Headers,
+    /// The SHA-256 of the body.
+    pub(super) hash: &'a [u8],
+}
+
+/// The headers of the request, with its signature.
+pub(super) fn signed(request: Unsigned<'_>, keys: &Keys, region: &str, now: Millis) -> Headers {
+    let Unsigned { method, path, mut headers, hash } = request;
+    let time: String = iso(now).chars().filter(|one| !matches!(one, '-' | ':')).collect();
+    let (time, content) = (format!("{}Z", &time[..15]), hex(hash));
+    headers.extend([("x-amz-content-sha256", content.clone()), ("x-amz-date", time.clone())]);
+    headers.extend(keys.token.clone().map(|token| ("x-amz-security-token", token)));
+    headers.sort();
+    let mut lines = String::new();
+    for (name, value) in &headers {
+        writeln!(lines, "{name}:{value}").expect("a string takes everything");
+    }
+    let names = headers.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(";");
+    let canonical = format!("{method}\n{path}\n\n{lines}\n{names}\n{content}");
+    let scope = format!("{}/{region}/s3/aws4_request", &time[..8]);
+    let text = format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{}", hex(&Sha256::digest(canonical)));
+    let secret = format!("AWS4{}", keys.secret).into_bytes();
+    let key = scope.split('/').fold(secret, |key, part| mac(&key, part));
+    let (id, signature) = (&keys.id, hex(&mac(&key, &text)));
+    let authorization = format!(
+        "AWS4-HMAC-SHA256 Credential={id}/{scope}, SignedHeaders={names}, Signature={signature}"
+    );
+    headers.push(("authorization", authorization));
+    headers
+}
+
+fn mac(key: &[u8], text: &str) -> Vec<u8> {
+    let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("a key may have any length");
+    mac.update(text.as_bytes());
+    mac.finalize().into_bytes().to_vec()
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// A path with the escapes that the signature demands.
+pub(super) fn encoded(path: &str) -> String {
+    let escaped = |byte: u8| match byte {
+        b'A'..=b'Z' | b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' | b'/' => {
+            char::from(byte).to_string()
+        }
+        _ => format!("%{byte:02X}"),
+    };
+    path.bytes().map(escaped).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The example of a GET in the description of the scheme.
+    #[test]
+    fn a_signature_is_that_of_the_scheme() {
+        let keys = Keys {
+            id: "AKIAIOSFODNN7EXAMPLE".to_owned(),
+            secret: "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY".to_owned(),
+            token: None,
+        };
+        let headers = [("range", "bytes=0-9"), ("host", "examplebucket.s3.amazonaws.com")];
+        let request = Unsigned {
+            method: "GET",
+            path: "/test.txt",
+            headers: headers.map(|(name, value)| (name, value.to_owned())).into(),
+            hash: &Sha256::digest(b""),
+        };
+        let (_, authorization) =
+            signed(request, &keys, "us-east-1", 1_369_353_600_000).pop().expect("it is the last");
+        let expected = "SignedHeaders=host;range;x-amz-content-sha256;x-amz-date, \
+                        Signature=f0e8bdb87c964420e857bd35b5d6ed310bd44f0170aba48dd91039c6036bdb41";
+        assert!(authorization.ends_with(expected), "{authorization}");
+    }
+}
