@@ -122,6 +122,11 @@ impl PartitionRegistration {
         self.is_in_sync(node) || self.elr.contains(&node)
     }
 
+    /// Whether the node is an eligible leader while another one leads, which has all committed records too.
+    pub fn is_eligible_beside_leader(&self, node: NodeId) -> bool {
+        self.leader().is_some() && self.elr.contains(&node)
+    }
+
     /// Whether a reassignment is adding or removing replicas.
     pub fn is_reassigning(&self) -> bool {
         !self.adding_replicas.is_empty() || !self.removing_replicas.is_empty()

@@ -254,7 +254,7 @@ impl Machine {
                 serves(node) && self.has_online_directory(node, partition)
             });
             change.isr.retain(|&node| !gone(node));
-            change.unclean_shutdown = happening.unclean;
+            change.incomplete = happening.unclean;
             if self.is_unclean_election_enabled(&topic.name) {
                 change.election = Election::Unclean;
             }

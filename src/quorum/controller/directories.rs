@@ -2,11 +2,16 @@
 //!
 //! A broker with one log directory need not report: the controller knows where its replicas are. On a broker with
 //! several, a replica's directory is `UNASSIGNED` until the report.
+//!
+//! A replica that is reported as `LOST` leaves the in-sync set, and may become an eligible leader (KIP-966): one with a
+//! damaged batch is back in a moment. If it is reported so while it is eligible, it leaves that set too. Its broker may
+//! then replace the log by an empty one. Without a leader it stays, because its files may be the last copy.
 
 use crate::controller::brokers::Happening;
 use crate::controller::machine::Machine;
 use crate::controller::requests::Decision;
 use crate::error::ErrorCode;
+use crate::metadata::topics::DIRECTORY_LOST;
 use crate::raft::events::VersionedRecord;
 use crate::types::{NodeId, TopicIdPartition, Uuid};
 use crate::wire::messages::assign_replicas_to_dirs::{
@@ -102,6 +107,9 @@ impl Machine {
             self.is_active(node) && (node == partition.leader || is_there)
         });
         change.set_directory(broker, directory);
+        if directory == DIRECTORY_LOST && partition.is_eligible_beside_leader(broker) {
+            change.incomplete = Some(broker);
+        }
         Ok(change.build().map(|record| self.change_record(record)))
     }
 }

@@ -55,8 +55,8 @@ pub(crate) struct Change<'a> {
     pub(crate) removing: Vec<NodeId>,
     pub(crate) adding: Vec<NodeId>,
     pub(crate) recovery: LeaderRecoveryState,
-    /// A replica that stopped without a sync, and is no longer eligible.
-    pub(crate) unclean_shutdown: Option<NodeId>,
+    /// A replica that is no longer eligible: it has stopped without a sync, or lost its log.
+    pub(crate) incomplete: Option<NodeId>,
     /// The eligible leader replicas: they left the in-sync set while it was below its minimum (KIP-966).
     elr: Vec<NodeId>,
     directories: BTreeMap<NodeId, Uuid>,
@@ -86,7 +86,7 @@ impl<'a> Change<'a> {
             removing: partition.removing_replicas.clone(),
             adding: partition.adding_replicas.clone(),
             recovery: partition.leader_recovery_state,
-            unclean_shutdown: None,
+            incomplete: None,
             elr: partition.elr.clone(),
             directories: directories.collect(),
         }
@@ -179,7 +179,7 @@ impl<'a> Change<'a> {
         let stays = |replica: &NodeId| {
             self.replicas.contains(replica)
                 && !self.isr.contains(replica)
-                && self.unclean_shutdown != Some(*replica)
+                && self.incomplete != Some(*replica)
         };
         self.elr = candidates.into_iter().filter(stays).collect();
     }

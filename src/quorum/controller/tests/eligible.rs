@@ -3,8 +3,11 @@
 
 use super::histories::{set_elr, set_min_insync_replicas};
 use super::*;
-use crate::metadata::topics::PartitionRegistration;
+use crate::metadata::topics::{DIRECTORY_LOST, PartitionRegistration};
 use crate::types::NONE;
+use crate::wire::messages::assign_replicas_to_dirs::{
+    AssignReplicasToDirsRequest, DirectoryData, PartitionData, TopicData,
+};
 use crate::wire::messages::broker_heartbeat::BrokerHeartbeatRequest;
 
 /// A cluster with a partition whose brokers 1 and 2 are down. Broker 2 has led it last.
@@ -95,4 +98,32 @@ fn a_broker_leads_nothing_in_a_directory_that_fails_before_it_serves() {
         assert_eq!((cluster.machine.is_active(1), partition(&cluster).leader), (is_active, NONE));
     }
     assert_eq!(leader_after(&mut cluster, 2), 2);
+}
+
+/// Its broker replaces the log only then, and writers wait for that.
+#[test]
+fn an_eligible_replica_that_is_reported_as_lost_leaves_the_set_if_another_leads() {
+    for has_leader in [false, true] {
+        let mut cluster = offline();
+        set_min_insync_replicas(&mut cluster, "t".to_owned(), 2);
+        if has_leader {
+            assert_eq!(leader_after(&mut cluster, 1), 1);
+        }
+        assert!(partition(&cluster).elr.contains(&2));
+        let topic = TopicData {
+            topic_id: Uuid::from_bytes([7; 16]),
+            partitions: vec![PartitionData::default()],
+            ..Default::default()
+        };
+        let lost = DirectoryData { id: DIRECTORY_LOST, topics: vec![topic], ..Default::default() };
+        let request = AssignReplicasToDirsRequest {
+            broker_id: 2,
+            broker_epoch: cluster.epoch(2),
+            directories: vec![lost],
+            ..Default::default()
+        };
+        cluster.decide(request.into_request(), 0);
+        assert_eq!(partition(&cluster).directory(2), Some(DIRECTORY_LOST));
+        assert_eq!(partition(&cluster).elr.contains(&2), !has_leader);
+    }
 }
