@@ -20,9 +20,9 @@ use tokio::sync::oneshot;
 use super::append::{Acks, Append, AppendResult, Appended};
 use super::committing::Uncommitted;
 use super::inbox::Notice;
-use super::mover_actor::Placed;
 use super::opening::Opening;
 use super::replica::Replica;
+use super::reports::Placed;
 use super::table::PartitionTable;
 use super::verifying::{Admission, Question, Verifying};
 use crate::clock::Clock;
@@ -77,7 +77,7 @@ impl PartitionSpec {
         self.replica.set_offline();
         self.table.count_log_failure();
         if !self.replica.is_alone() {
-            // If the queue is full, the partition waits for an administrator, as a single replica does.
+            // If the queue is full, the manager reports it.
             let _ = self.placed.try_send(Placed { id: self.replica.id, directory: DIRECTORY_LOST });
         }
     }

@@ -21,8 +21,8 @@ use actix::{Context, Handler, Message};
 use tokio::time::Instant;
 
 use super::actor::PartitionActor;
-use super::mover_actor::Placed;
 use super::replica::Replica;
+use super::reports::Placed;
 use crate::error::{Error, ErrorCode};
 use crate::log::lookup::SearchError;
 use crate::metadata::topics::{DIRECTORY_LOST, DIRECTORY_MIGRATING, PartitionRegistration};
@@ -174,6 +174,13 @@ impl Replica {
         }
     }
 
+    /// Has the next reader that meets the damage make the replica resign.
+    fn resign_later(&self) {
+        if let Some(damage) = &mut *self.damage.lock() {
+            damage.resigned_at = None;
+        }
+    }
+
     /// Gives the error for a client whose search by time has failed, and takes note of damage that it has met.
     pub fn search_failed(&self, failed: &SearchError) -> ErrorCode {
         match failed.damaged_at {
@@ -226,18 +233,17 @@ impl Handler<Resign> for PartitionActor {
         let replica = &self.spec.replica;
         let since = self.spec.clock.monotonic() - SILENCE_MAX_MS;
         if replica.leads() && !replica.machine.lock().hears_others(since) {
-            // If the others are gone, nobody could lead any more. The next reader tries again.
-            if let Some(damage) = &mut *replica.damage.lock() {
-                damage.resigned_at = None;
-            }
-            return;
+            // If the others are gone, nobody could lead any more.
+            return replica.resign_later();
         }
         tracing::warn!(partition = %replica.name, "damaged records: the replica leaves the in-sync set");
         // The fetcher must ask for the damage before it fetches again.
         self.spec.table.count_log_failure();
-        // The manager reports the true directory as soon as the metadata shows this one. If the queue is full, the next
-        // attempt is made in the next leader epoch.
-        let _ = self.spec.placed.try_send(Placed { id: replica.id, directory: DIRECTORY_LOST });
+        // The manager reports the true directory as soon as the metadata shows this one.
+        if self.spec.placed.try_send(Placed { id: replica.id, directory: DIRECTORY_LOST }).is_err()
+        {
+            replica.resign_later();
+        }
     }
 }
 

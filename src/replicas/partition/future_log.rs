@@ -11,7 +11,8 @@
 //!
 //! After a power loss between the two renames, both directories have the partition's name, and both are complete. The
 //! manager keeps the one that the metadata names, and renames the other (`doubles`). No record is acknowledged while
-//! there are two: if the log cannot be renamed, the copy gets its old name back, and the log continues.
+//! there are two: if the log cannot be renamed, the copy gets its old name back, and the log continues. If that fails
+//! too, the replica is offline until the next start.
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -53,6 +54,10 @@ pub struct Move {
     cancelled: AtomicBool,
     /// Wakes its task.
     cancellation: Notify,
+    /// Whether the controller is to have the replica in the new log directory, although the log is not there yet.
+    is_announced: AtomicBool,
+    /// Whether that was ever so, perhaps in an earlier process. Never reset.
+    was_announced: AtomicBool,
     /// Whether the copy was opened before. A sync of it may have failed then.
     is_reopened: AtomicBool,
     /// The view of the copy. Each attempt has its own.
@@ -67,9 +72,19 @@ impl Move {
         let resumed = left.is_some();
         let name = left.unwrap_or_else(|| names::future(&replica.name, Uuid::random()));
         let view = Mutex::new(PartitionView::new(replica.name.clone()));
-        let (cancelled, is_reopened) = (AtomicBool::new(false), AtomicBool::new(false));
-        let (cancellation, source) = (Notify::new(), Mutex::default());
-        Self { replica, to, name, resumed, cancelled, cancellation, is_reopened, view, source }
+        Self {
+            replica,
+            to,
+            name,
+            resumed,
+            cancelled: AtomicBool::new(false),
+            cancellation: Notify::new(),
+            is_announced: AtomicBool::new(false),
+            was_announced: AtomicBool::new(resumed),
+            is_reopened: AtomicBool::new(false),
+            view,
+            source: Mutex::default(),
+        }
     }
 
     /// The view of the copy.
@@ -99,6 +114,20 @@ impl Move {
 
     pub(super) fn is_cancelled(&self) -> bool {
         self.cancelled.load(Ordering::Acquire)
+    }
+
+    pub(super) fn set_announced(&self, is_announced: bool) {
+        self.is_announced.store(is_announced, Ordering::Release);
+        self.was_announced.fetch_or(is_announced, Ordering::AcqRel);
+    }
+
+    pub(super) fn is_announced(&self) -> bool {
+        self.is_announced.load(Ordering::Acquire) && !self.is_cancelled()
+    }
+
+    /// Whether the metadata may name the new log directory.
+    pub(super) fn was_announced(&self) -> bool {
+        self.was_announced.load(Ordering::Acquire)
     }
 
     /// The path of the copy.
@@ -166,8 +195,8 @@ pub(super) fn open(
     Ok(FutureLog { log, unsynced: 0, truncations })
 }
 
-/// Renames a directory with the partition's name in the new log directory. An earlier attempt could not give it its old
-/// name back, and the log has new records since.
+/// Renames a directory with the partition's name in the new log directory. An earlier process has left it there, and
+/// the log has new records since.
 fn clear_away(logs: &LogManager, moving: &Move) -> Result<(), Error> {
     let name = &moving.replica.name;
     match logs.set_aside(moving.to, name, |name| names::deleted(name, Uuid::random())) {
@@ -328,17 +357,19 @@ fn exchange_names(
     let (own, given_up) = (names::partition(name), names::deleted(name, Uuid::random()));
     let exchanged = rename(logs, copy, &own).and_then(|()| rename(logs, source, &given_up));
     let Err(error) = exchanged else { return Ok(()) };
+    let mut undone = Ok(());
     if !source.dir().ends_with(&own) {
         // The rename has worked, but may not be durable. If the log cannot get its name back, the copy replaces it.
         if let Err(error) = source.rename_dir(&own) {
             tracing::error!(partition = %name, %error, "a moved replica's old directory may come back");
             return Ok(());
         }
-        sync_parent(logs, &source.dir())?;
+        undone = sync_parent(logs, &source.dir());
     }
-    if let Err(error) = rename(logs, copy, &moving.name) {
-        // The metadata names the other directory. The next attempt renames this one.
-        tracing::warn!(partition = %name, %error, "an unfinished copy has the partition's name");
+    if let Err(error) = undone.and_then(|()| rename(logs, copy, &moving.name)) {
+        // The metadata names the directory of the copy, so the next start would use that one.
+        tracing::error!(partition = %name, %error, "an unfinished copy may have the partition's name: it is offline");
+        moving.replica.set_offline();
     }
     Err(error)
 }

@@ -7,44 +7,77 @@
 use super::manager_actor::PartitionManager;
 use super::replica::Replica;
 use crate::log::log_dir::LogDir;
+use crate::log::partition_metadata;
 use crate::metadata::Image;
 use crate::metadata::topics::{
     DIRECTORY_LOST, DIRECTORY_MIGRATING, PartitionRegistration, is_reserved,
 };
-use crate::types::{TopicIdPartition, TopicPartition};
+use crate::types::{TopicIdPartition, TopicPartition, Uuid};
+
+/// The log directory in which a replica starts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Home {
+    /// The one that the metadata names, unless the log was found in another.
+    Named(usize),
+    /// The one in which the log was found; any one for a new log.
+    Any,
+    /// None: the replica may have had records, and its log is not there.
+    Missing,
+}
 
 impl PartitionManager {
-    /// The log directory of a new replica: the one in the metadata, or an inner `None` if any will do. An outer `None`
-    /// if its records must be in a directory that is missing.
+    /// The log directory of a replica that has no actor yet.
     pub(super) fn home(
         &self,
         name: &TopicPartition,
         id: TopicIdPartition,
         registration: &PartitionRegistration,
-    ) -> Option<Option<usize>> {
-        let dirs = self.spec.logs.dirs();
-        let is_usable = |at: &usize| !dirs[*at].is_offline();
-        let named = registration.directory(self.spec.node_id).filter(|id| !is_reserved(id));
-        let Some(directory) = named else {
-            let may_be_lost = !self.strays_told && self.misses_directories();
-            return (!may_be_lost || self.has_found(name, id)).then_some(None);
-        };
-        let is_it = |at: &usize| self.spec.logs.directory_id(*at) == Some(directory);
-        let found = (0..dirs.len()).find(is_it).filter(is_usable);
-        // An operator may have moved the directory.
-        (found.is_some() || self.has_found(name, id)).then_some(found)
+    ) -> Home {
+        let directory = registration.directory(self.spec.node_id);
+        let named = directory.filter(|directory| !is_reserved(directory));
+        let working = named.and_then(|named| self.working_dir(named));
+        let is_directory_gone =
+            directory == Some(DIRECTORY_LOST) || named.is_some() && working.is_none();
+        // A log that was found counts wherever it is: a move was interrupted, or an operator has moved it.
+        let is_missing = !self.has_found(name, id)
+            && (is_directory_gone || self.may_have_had_log(name, id, registration));
+        match is_missing {
+            true => Home::Missing,
+            false => working.map_or(Home::Any, Home::Named),
+        }
     }
 
-    /// Whether the records of a new replica are gone: the node has reported its log as lost, and the disk was replaced
-    /// since.
-    pub(super) fn is_gone(
+    /// The index of the log directory with this id, if it works.
+    pub(super) fn working_dir(&self, directory: Uuid) -> Option<usize> {
+        let logs = &self.spec.logs;
+        let found = (0..logs.dirs().len()).find(|at| logs.directory_id(*at) == Some(directory));
+        found.filter(|at| logs.is_working(*at))
+    }
+
+    /// Whether an earlier process may have had a log that was not found, whatever directory the metadata names.
+    fn may_have_had_log(
         &self,
         name: &TopicPartition,
         id: TopicIdPartition,
         registration: &PartitionRegistration,
     ) -> bool {
-        let directory = registration.directory(self.spec.node_id);
-        directory == Some(DIRECTORY_LOST) && !self.has_found(name, id)
+        // Replicas that come after the first image are new.
+        if self.has_started {
+            return false;
+        }
+        let logs = &self.spec.logs;
+        // The metadata names the directory of a copy shortly before the copy takes over.
+        let has_copy = self.places.copy_path(name).is_some_and(|path| {
+            let owner = partition_metadata::read(&**logs.files(), path);
+            owner.is_ok_and(|owner| owner == Some(id.topic_id))
+        });
+        // Somebody has removed the partition's directory. A single replica may be emptied in that way. If there is a
+        // directory, then it and the checkpoint belong to a deleted topic.
+        let had_records = |at| logs.high_watermark_at_rest(at, name).is_some_and(|end| end > 0);
+        let was_removed = registration.replicas.len() > 1
+            && !self.places.has_found(name)
+            && (0..logs.dirs().len()).any(had_records);
+        self.misses_directories() || has_copy || was_removed
     }
 
     fn has_found(&self, name: &TopicPartition, id: TopicIdPartition) -> bool {
@@ -66,13 +99,13 @@ impl PartitionManager {
         self.spec.logs.dirs().iter().any(LogDir::is_offline)
     }
 
-    /// Whether a replica whose directory is gone may copy its records from others: the disk was replaced.
+    /// Whether a replica may begin with an empty log, and copy its records from the leader.
     pub(super) fn may_copy(&self, image: &Image, registration: &PartitionRegistration) -> bool {
-        let has_complete = !registration.isr.is_empty() || !registration.elr.is_empty();
-        // An older image may not know that this replica was in sync when the node stopped.
+        // An older image may not know that this replica was in sync when the node stopped. And while nobody leads, the
+        // controller may fall back on the last leader, even if it is neither in sync nor eligible.
         self.is_registered_in(image)
             && !self.misses_directories()
-            && has_complete
+            && registration.leader().is_some()
             && !registration.is_complete(self.spec.node_id)
     }
 
@@ -88,13 +121,10 @@ impl PartitionManager {
         // version 3.7 it has no directories, and never shows the failure.
         let directory = registration.directory(self.spec.node_id);
         let is_known = matches!(directory, Some(DIRECTORY_LOST | DIRECTORY_MIGRATING));
-        // Until somebody leads who can send the records, these files may be all that is left of them.
-        let is_unusable = replica.is_log_unusable()
-            && !self.replaced.contains(&replica.id)
-            && is_known
-            && registration.leader().is_some();
+        let is_unusable =
+            replica.is_log_unusable() && !self.replaced.contains(&replica.id) && is_known;
         replica.is_offline()
-            && (is_unusable || self.home(&replica.name, replica.id, registration).is_none())
+            && (is_unusable || replica.is_homeless())
             && self.may_copy(image, registration)
     }
 

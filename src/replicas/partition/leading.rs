@@ -132,10 +132,16 @@ impl Replica {
         Some((machine.commit(written, now, limits)?, machine.has_enough(limits.isr_min)))
     }
 
-    /// Whether the log, which was opened again and ended at `end_before`, lacks records that this leader has written.
+    /// Whether the log, which was opened again and ended at `end_before`, lacks records that others count on.
     pub(super) fn has_lost(&self, log: &Log, end_before: Offset) -> bool {
         let ((leads, epoch), end) = (log.view().leadership(), log.log_end_offset());
-        leads && !self.is_alone() && self.machine.lock().has_lost(epoch, end, end_before)
+        let machine = self.machine.lock();
+        match leads && !machine.needs_begin(epoch) {
+            true => machine.has_lost(epoch, end, end_before),
+            // It has told a leader that it has them, and they may be committed. If it merely left the in-sync set, it
+            // could become an eligible leader (KIP-966).
+            false => self.may_be_elected() && end < end_before,
+        }
     }
 
     /// Has the actor move the high watermark. One message is enough for many reasons.

@@ -71,7 +71,7 @@ impl PartitionActor {
             log.set_high_watermark(log.log_end_offset());
         } else if self.spec.replica.has_lost(&log, end_before) {
             tracing::error!(partition = %self.spec.replica.name, end = log.log_end_offset(),
-                "the log lacks records that followers may have: another replica must lead");
+                "the log lacks records that other replicas count on: it must not lead");
             self.state = State::Failed(ErrorCode::KafkaStorageError);
             self.spec.replica.set_log_unusable();
             return self.spec.go_offline();

@@ -4,7 +4,7 @@
 //! has one from the start; its log is opened when it is needed. The directories of new replicas are created in the
 //! background, even if nobody writes to them. The manager itself reads and writes no log.
 //!
-//! Its other files: `home` (log directories), `configs` (settings), `starting` (actors).
+//! Its other files: `home` and `reports` (log directories), `configs` (settings), `starting` (actors).
 //!
 //! # The effects of an image
 //!
@@ -14,10 +14,10 @@
 //! | a leader or its epoch | the replica's, at once; appends that wait are held against it |
 //! | a topic that is gone, or a replica of it | out of the table, renamed, removed later |
 //! | a configuration | the settings, then the open log's |
-//! | the first that knows this life of the node | unwanted directories are set aside; new disks are filled |
+//! | the first that knows this life of the node | all replicas start; unwanted directories are set aside |
 //!
-//! Directories are only set aside then, because an older image may lack partitions that were assigned to this node
-//! before it stopped.
+//! Earlier images have no effect. A node that starts replays old metadata, which may be older than its disks: they would
+//! have logs deleted that were assigned to it again later, and empty ones made in directories that logs have left.
 
 use std::collections::{BTreeSet, HashSet};
 use std::path::{Path, PathBuf};
@@ -32,20 +32,21 @@ use tokio::task::JoinHandle;
 
 use super::configs::opening_max;
 use super::directories::{make_dirs, remove_replica, set_aside};
-use super::mover_actor::{Mover, Placed};
+use super::home::Home;
+use super::mover_actor::Mover;
 use super::name_queue::NameQueue;
 use super::opening::Opening;
 use super::places::Places;
 use super::replica::Replica;
+use super::reports::Placed;
 use super::settings::TopicSettings;
 use super::table::PartitionTable;
 use crate::clock::Clock;
 use crate::config::Config;
+use crate::error::Error;
 use crate::log::manager::LogManager;
 use crate::metadata::Image;
-use crate::metadata::topics::{
-    DIRECTORY_LOST, DIRECTORY_UNASSIGNED, PartitionRegistration, TopicImage,
-};
+use crate::metadata::topics::{PartitionRegistration, TopicImage};
 use crate::metrics::Metrics;
 use crate::supervision::{DeathWatch, Handle, Port, Settle, Stop};
 use crate::types::{METADATA_TOPIC, NodeId, Offset, TopicIdPartition, TopicPartition, Uuid};
@@ -53,8 +54,8 @@ use crate::types::{METADATA_TOPIC, NodeId, Offset, TopicIdPartition, TopicPartit
 /// How long a replica may delay the publication of the metadata, if it waits for a deleted one of the same name.
 const LATE_MAX: Duration = Duration::from_millis(500);
 
-/// How often the manager looks for logs that have failed since the last time.
-const FAILURES_EVERY: Duration = Duration::from_secs(5);
+/// How often the manager looks for logs that have failed, and for directories that the controller must learn of.
+const CHECK_EVERY: Duration = Duration::from_secs(5);
 
 /// A new image of the cluster's metadata.
 #[derive(Clone)]
@@ -98,8 +99,8 @@ pub struct PartitionManager {
     pub(super) closing: Arc<Opening>,
     /// The partitions that were found at the start, and the number of replicas in each log directory.
     pub(super) places: Places,
-    /// Whether unknown directories were set aside.
-    pub(super) strays_told: bool,
+    /// Whether an image with the registration of this process was applied, and unknown directories were set aside.
+    pub(super) has_started: bool,
     image: Arc<Image>,
     pub(super) settings: TopicSettings,
     /// The broker configuration that the replicas have.
@@ -126,7 +127,7 @@ impl PartitionManager {
             opening: Opening::new(dirs, opening_max(&config)),
             closing: Opening::new(dirs, opening_max(&config)),
             places: Places::new(dirs),
-            strays_told: false,
+            has_started: false,
             image: Arc::default(),
             settings: TopicSettings::default(),
             config,
@@ -139,16 +140,10 @@ impl PartitionManager {
     }
 
     /// Lists the log directories. Deletions that an earlier process has begun are finished.
-    fn discover(&mut self) {
-        let found = match self.spec.logs.discover() {
-            Ok(found) => found,
-            Err(error) => {
-                tracing::error!(%error, "the log directories cannot be listed");
-                return;
-            }
-        };
-        let deleted = self.places.take_in(found);
+    fn discover(&mut self) -> Result<(), Error> {
+        let deleted = self.places.take_in(self.spec.logs.discover()?);
         self.remove_dirs(deleted);
+        Ok(())
     }
 
     pub(super) fn remove_dirs(&self, paths: Vec<PathBuf>) {
@@ -166,6 +161,10 @@ impl PartitionManager {
     }
 
     pub(super) fn apply_image(&mut self, image: Arc<Image>) {
+        // A restarted manager has replicas, and they need every image.
+        if !self.has_started && !self.is_registered_in(&image) && self.spec.table.is_empty() {
+            return self.spec.table.set_applied_offset(image.provenance.offset);
+        }
         let before = std::mem::replace(&mut self.image, image.clone());
         self.spec.names.lock().forget_free();
         // First: a smaller in-sync set may be enough for the old `min.insync.replicas`, and not for the new one.
@@ -236,10 +235,10 @@ impl PartitionManager {
     /// Sets the directories of partitions aside that are not assigned to this node: they were deleted or moved while it
     /// was down. An image that includes the registration of this process includes all earlier decisions.
     fn set_strays_aside(&mut self, image: &Image) {
-        if self.strays_told || !self.is_registered_in(image) {
+        if self.has_started || !self.is_registered_in(image) {
             return;
         }
-        self.strays_told = true;
+        self.has_started = true;
         self.replace_offline(image);
         let here: HashSet<_> =
             self.spec.table.all().iter().map(|replica| replica.name.clone()).collect();
@@ -318,31 +317,35 @@ impl PartitionManager {
                 let settings =
                     settings.get_or_insert_with(|| self.settings_of(image, &topic.name)).clone();
                 let name = TopicPartition::new(&*topic.name, id.partition);
-                // With `unclean.leader.election.enable`, a replica may even lead without its records.
-                let gives_up =
-                    settings.config.unclean_leader_election_enable && !self.misses_directories();
-                let begins_anew = gives_up || self.may_copy(image, registration);
-                let is_gone = self.is_gone(&name, id, registration);
-                let home = self.home(&name, id, registration).filter(|_| !is_gone);
-                let home = home.or(begins_anew.then_some(None));
-                let log_dir = self.place(&name, id, home.unwrap_or(Some(0)));
-                let replica = Replica::new(name, id, log_dir, settings, traffic.clone());
-                if home.is_none() {
-                    tracing::error!(partition = %replica.name, "its log directory is not there: it is offline until other \
-                        replicas have all records, or unclean.leader.election.enable is set");
-                    if is_gone {
-                        replica.set_log_unusable();
-                    }
-                    replica.set_offline();
-                }
+                let replica = Replica::new(name, id, 0, settings, traffic.clone());
+                self.settle(&replica, image, registration);
                 let replica = Arc::new(replica);
                 started.push(replica.clone());
                 replica
             });
             replica.update(self.spec.node_id, self.spec.clock.monotonic(), registration);
-            self.tell_place(&replica, registration);
+            self.report_directory(&replica, registration);
         }
         self.start_replicas(started);
+    }
+
+    /// Gives a new replica its log directory, or takes it offline if its log is missing.
+    fn settle(&mut self, replica: &Replica, image: &Image, registration: &PartitionRegistration) {
+        // With `unclean.leader.election.enable`, a replica may even lead without its records.
+        let gives_up =
+            replica.settings().config.unclean_leader_election_enable && !self.misses_directories();
+        let wanted = match self.home(&replica.name, replica.id, registration) {
+            Home::Named(log_dir) => Some(log_dir),
+            Home::Any => None,
+            Home::Missing if gives_up || self.may_copy(image, registration) => None,
+            Home::Missing => {
+                tracing::error!(partition = %replica.name, "its log directory is not there: it is offline until other \
+                    replicas have all records, or unclean.leader.election.enable is set");
+                replica.set_homeless();
+                Some(0)
+            }
+        };
+        replica.set_log_dir(self.place(&replica.name, replica.id, wanted));
     }
 
     fn place(
@@ -362,29 +365,6 @@ impl PartitionManager {
         let is_closed = |dir: &Path| config.is_cordoned(dir) || own.iter().all(|one| one != dir);
         let pick = |counts: &[usize]| logs.pick_dir(counts, is_closed);
         self.places.place(name, wanted, pick)
-    }
-
-    /// Reports the log directory of a replica, if the metadata has another one.
-    fn tell_place(&self, replica: &Replica, registration: &PartitionRegistration) {
-        let actual = match replica.is_offline() {
-            false => self.spec.logs.directory_id(replica.log_dir()),
-            // Nobody else knows that it is in a directory that is missing. And the first report of an unusable log may
-            // have been lost.
-            true if !replica.is_alone()
-                && (replica.is_log_unusable()
-                    || registration.directory(self.spec.node_id) == Some(DIRECTORY_UNASSIGNED)) =>
-            {
-                Some(DIRECTORY_LOST)
-            }
-            true => return,
-        };
-        let Some(directory) =
-            actual.filter(|id| registration.directory(self.spec.node_id) != Some(*id))
-        else {
-            return;
-        };
-        // If the queue is full, it is reported again with the next change of the topic.
-        let _ = self.spec.placed.try_send(Placed { id: replica.id, directory });
     }
 
     fn topic_gone(&mut self, topic: &TopicImage) {
@@ -422,8 +402,16 @@ impl Actor for PartitionManager {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        self.discover();
-        ctx.run_interval(FAILURES_EVERY, |manager, _| manager.replace_failed());
+        if let Err(error) = self.discover() {
+            // Logs that were not found would be made anew, empty.
+            tracing::error!(%error, "the log directories cannot be listed");
+            self.watch.fail();
+            return ctx.stop();
+        }
+        ctx.run_interval(CHECK_EVERY, |manager, _| {
+            manager.replace_failed();
+            manager.report_directories(&manager.image);
+        });
     }
 }
 

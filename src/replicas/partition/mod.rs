@@ -14,8 +14,8 @@
 //!    With `leadership_check`, a leader makes sure that it still leads. With `damage`, a replica whose records are
 //!    damaged lets another one lead, and mends them. `deletion` waits until the followers have deleted records.
 //! 4. [`manager_actor`] applies the metadata to the replicas; `starting` starts their actors, and `configs` changes
-//!    their settings. `places` chooses their log directories, `home` decides what happens if one is missing, and
-//!    `directories` creates and removes the partitions' own.
+//!    their settings. `places` chooses their log directories, `home` decides what happens if one is missing,
+//!    [`reports`] what the controller must know of them, and `directories` creates and removes the partitions' own.
 //! 5. Three actors work on all partitions: [`upkeep_actor`] (retention, syncs, checkpoints; scheduled by `upkeep`),
 //!    [`cleaner_actor`] (`cleaner` picks the logs, `compaction` compacts one), [`mover_actor`] (moves to other log
 //!    directories; [`future_log`] is the copy).
@@ -41,6 +41,7 @@
 //! * An append is answered after the sync that `flush.messages` or `flush.ms` asks for, and with `acks=all` when all
 //!   replicas in sync have it. Consumers can read it then. No append overtakes one that waits.
 //! * The leadership is checked when an append is written, not when its request arrives.
+//! * A log changes its log directory only after the controller has stored the new one.
 //! * No code here waits for the disk on a thread that serves requests.
 
 // A replica, as the rest of the node sees it.
@@ -72,6 +73,7 @@ pub mod manager_actor;
 mod name_queue;
 mod opening;
 mod places;
+pub mod reports;
 mod starting;
 
 // Compaction.

@@ -5,8 +5,12 @@
 //! `replica.alter.log.dirs.io.max.bytes.per.second`. A move that is interrupted by a stop continues at the next start.
 //! Logs are only used on the blocking pool.
 //!
-//! KIP-113: `AlterReplicaLogDirs` starts a move, DescribeLogDirs shows it as a future replica with its lag. The
-//! controller gets the new log directory after the move (KIP-858).
+//! KIP-113: `AlterReplicaLogDirs` starts a move, DescribeLogDirs shows it as a future replica with its lag.
+//!
+//! The controller gets the new log directory when the copy has caught up, and the copy takes over when the controller
+//! has stored that (KIP-858). Otherwise a start without the new disk would look for the log in the old directory, and
+//! make an empty one. In between, the log is not where the metadata has it. A start without the old disk knows that by
+//! the copy (`home`), so a cancelled copy stays until the controller has the old directory again.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,10 +20,11 @@ use actix::fut::{ActorFutureExt, wrap_future};
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler, Message};
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 
 use super::future_log::{self, FutureLog, Move, Swapped};
 use super::replica::Replica;
+use super::reports::{Announce, Placed, directory_to_report};
 use super::table::PartitionTable;
 use super::throttle::Throttle;
 use crate::clock::Clock;
@@ -29,25 +34,14 @@ use crate::log::manager::LogManager;
 use crate::log::names;
 use crate::log::view::PartitionView;
 use crate::supervision::{DeathWatch, Port, Stop};
-use crate::types::{Millis, TopicIdPartition, TopicPartition, Uuid};
+use crate::types::{Millis, TopicPartition, Uuid};
 
 /// The time before a failed move is repeated.
 const BACKOFF: Duration = Duration::from_secs(10);
 /// The longest sleep for the rate: a cancelled move ends after that.
 const SLEEP_MAX_MS: Millis = 500;
-
-/// The log directory of a replica, for the controller.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Placed {
-    /// The replica.
-    pub id: TopicIdPartition,
-    /// The id of its log directory.
-    pub directory: Uuid,
-}
-
-impl Message for Placed {
-    type Result = ();
-}
+/// The time before a report that the controller has not stored is repeated.
+const REPORT_AGAIN: Duration = Duration::from_secs(1);
 
 /// The parts of the mover.
 #[derive(Clone)]
@@ -60,8 +54,8 @@ pub struct MoverSpec {
     pub table: Arc<PartitionTable>,
     /// The time.
     pub clock: Clock,
-    /// Receives the log directory of a replica after its move.
-    pub placed: Port<Placed>,
+    /// Has the controller store the log directory of a replica.
+    pub placed: Port<Announce>,
 }
 
 /// Moves a replica to another log directory, or cancels its move if it is there already.
@@ -93,6 +87,7 @@ impl Message for Resume {
 pub struct Mover {
     spec: MoverSpec,
     turns: Arc<Semaphore>,
+    last_turns: Arc<Semaphore>,
     making: Arc<Semaphore>,
     throttle: Arc<Mutex<Throttle>>,
     watch: DeathWatch,
@@ -107,6 +102,7 @@ impl Mover {
         Self {
             spec,
             turns: Arc::new(Semaphore::new(turns.max(1))),
+            last_turns: Arc::new(Semaphore::new(turns.max(1))),
             making: Arc::new(Semaphore::new(1)),
             throttle: Arc::default(),
             watch,
@@ -164,6 +160,7 @@ impl Mover {
         let copying = Copying {
             spec: self.spec.clone(),
             turns: self.turns.clone(),
+            last_turns: self.last_turns.clone(),
             making: self.making.clone(),
             throttle: self.throttle.clone(),
             moving,
@@ -181,6 +178,8 @@ impl Mover {
 struct Copying {
     spec: MoverSpec,
     turns: Arc<Semaphore>,
+    /// The turns for the part after the controller's answer, which must not wait behind long copies.
+    last_turns: Arc<Semaphore>,
     /// Taken while the directory of a copy is created, before the move has its turn.
     making: Arc<Semaphore>,
     throttle: Arc<Mutex<Throttle>>,
@@ -214,10 +213,10 @@ impl Copying {
             // An error would mean that the semaphore is closed, which never happens.
             let Ok(turn) = turn else { return };
             let old = self.moving.replica.log_dir();
-            match self.attempt().await {
+            match self.attempt(turn).await {
                 Ok(true) => return self.done(old),
                 Ok(false) => return self.called_off().await,
-                // The copy has replaced the log already, so the controller must know about it.
+                // The copy has replaced the log already.
                 Err(error) if self.moving.replica.log_dir() == self.moving.to => {
                     tracing::warn!(partition = %name, %error, "the replica has moved, and is opened again");
                     return self.done(old);
@@ -226,7 +225,6 @@ impl Copying {
                 Err(_) if self.is_over() => return self.called_off().await,
                 Err(error) if self.moving.replica.is_offline() => {
                     tracing::error!(partition = %name, %error, "the log has failed, and does not move");
-                    drop(turn);
                     // The copy stays, because it may be the only one left, and the next start finds it. It is removed
                     // when a new replica takes the place of this one, whose log may differ from it.
                     self.moving.until_cancelled().await;
@@ -238,8 +236,8 @@ impl Copying {
                 }
                 Err(error) => {
                     tracing::warn!(partition = %name, %error, "moving the replica failed; trying again");
-                    // It may fail for long. Others can move meanwhile.
-                    drop(turn);
+                    // It may fail for long. The manager reports the old directory meanwhile.
+                    self.moving.set_announced(false);
                     tokio::time::sleep(BACKOFF).await;
                 }
             }
@@ -247,8 +245,7 @@ impl Copying {
     }
 
     fn is_hopeless(&self, error: &Error) -> bool {
-        let dir = self.spec.logs.dirs().get(self.moving.to);
-        error.code() == ErrorCode::InconsistentTopicId || dir.is_none_or(|dir| dir.is_offline())
+        error.code() == ErrorCode::InconsistentTopicId || !self.spec.logs.is_working(self.moving.to)
     }
 
     /// The view of the log, and the copy; none if an earlier, cancelled move has completed in the meantime.
@@ -266,11 +263,32 @@ impl Copying {
     }
 
     /// Copies until the copy has replaced the log (true), or the move is cancelled (false).
-    async fn attempt(&self) -> Result<bool, Error> {
-        let Some((source, mut copy)) = self.open_copy().await? else { return Ok(true) };
+    async fn attempt(&self, turn: SemaphorePermit<'_>) -> Result<bool, Error> {
+        let Some((source, copy)) = self.open_copy().await? else { return Ok(true) };
+        let Some(mut copy) = self.catch_up(&source, copy).await? else { return Ok(false) };
+        // Others copy while this one waits for the controller, and many share one request.
+        drop(turn);
+        self.announce().await?;
+        let _turn = self.last_turns.acquire().await;
+        loop {
+            let Some(complete) = self.catch_up(&source, copy).await? else { return Ok(false) };
+            match self.swap(complete).await? {
+                Swapped::Done => return Ok(true),
+                Swapped::NotYet(back) => copy = *back,
+                Swapped::Failed(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Copies until the copy has all committed records. None if the move is cancelled.
+    async fn catch_up(
+        &self,
+        source: &Arc<PartitionView>,
+        mut copy: FutureLog,
+    ) -> Result<Option<FutureLog>, Error> {
         loop {
             if self.is_over() {
-                return Ok(false);
+                return Ok(None);
             }
             if self.waits().await {
                 continue;
@@ -291,15 +309,53 @@ impl Copying {
             copy = back;
             let rate = self.rate();
             self.throttle.lock().spend(copied, rate, self.spec.clock.monotonic());
-            // The copy has all committed records.
             if copied == 0 {
-                match self.swap(copy).await? {
-                    Swapped::Done => return Ok(true),
-                    Swapped::NotYet(back) => copy = *back,
-                    Swapped::Failed(error) => return Err(error),
-                }
+                return Ok(Some(copy));
             }
         }
+    }
+
+    /// Waits until the controller has the replica in the new log directory, or the move is cancelled.
+    async fn announce(&self) -> Result<(), Error> {
+        let Some(directory) = self.spec.logs.directory_id(self.moving.to) else { return Ok(()) };
+        self.moving.set_announced(true);
+        loop {
+            if self.moving.replica.is_offline() || !self.spec.logs.is_working(self.moving.to) {
+                return Err(ErrorCode::KafkaStorageError.into());
+            }
+            if self.is_over() || self.report(directory).await {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Waits until the metadata no longer has the directory of a cancelled move, or the replica is deleted.
+    async fn withdraw(&self) {
+        let (spec, replica) = (&self.spec, &self.moving.replica);
+        while self.moving.was_announced()
+            && self.has_replica()
+            && let Some(directory) = directory_to_report(&spec.table, &spec.logs, replica)
+        {
+            if replica.is_offline() {
+                tokio::time::sleep(BACKOFF).await;
+            } else if self.report(directory).await {
+                return;
+            }
+        }
+    }
+
+    /// Reports a directory for the replica. True when the controller has stored it; false after [`REPORT_AGAIN`].
+    async fn report(&self, directory: Uuid) -> bool {
+        let (stored, answer) = oneshot::channel();
+        let placed = Placed { id: self.moving.replica.id, directory };
+        // A message that is refused closes the channel.
+        drop(self.spec.placed.try_send(Announce { placed, stored }));
+        let end = tokio::time::Instant::now() + REPORT_AGAIN;
+        let is_stored = matches!(tokio::time::timeout_at(end, answer).await, Ok(Ok(())));
+        if !is_stored {
+            tokio::time::sleep_until(end).await;
+        }
+        is_stored
     }
 
     /// Has damaged records repaired that the copy has met: perhaps nobody else reads them, and the replica would never
@@ -317,9 +373,12 @@ impl Copying {
 
     /// Whether the move is cancelled, or its replica deleted.
     fn is_over(&self) -> bool {
+        self.moving.is_cancelled() || !self.has_replica()
+    }
+
+    fn has_replica(&self) -> bool {
         let here = self.spec.table.get(&self.moving.replica.id);
-        let same = here.is_some_and(|here| Arc::ptr_eq(&here, &self.moving.replica));
-        self.moving.is_cancelled() || !same
+        here.is_some_and(|here| Arc::ptr_eq(&here, &self.moving.replica))
     }
 
     fn rate(&self) -> i64 {
@@ -350,15 +409,12 @@ impl Copying {
         Ok(answer.await.map_err(|_| ErrorCode::KafkaStorageError)?)
     }
 
-    /// Ends a completed move: reports the new log directory, and has the old files removed.
+    /// Ends a completed move, and has the old files removed.
     fn done(&self, old: usize) {
         let replica = &self.moving.replica;
         tracing::info!(partition = %replica.name, to = self.moving.to, from = old, "a replica has moved");
         self.spec.table.end_move(&self.moving);
         self.remove_source();
-        if let Some(directory) = self.spec.logs.directory_id(self.moving.to) {
-            let _ = self.spec.placed.try_send(Placed { id: replica.id, directory });
-        }
     }
 
     /// Removes the old directory after `file.delete.delay.ms`, when no reader needs its files any more.
@@ -375,6 +431,7 @@ impl Copying {
     /// Ends a cancelled move: removes the copy.
     async fn called_off(&self) {
         self.spec.table.end_move(&self.moving);
+        self.withdraw().await;
         if let Some(path) = self.moving.path(&self.spec.logs) {
             remove(self.spec.logs.clone(), path).await;
         }

@@ -5,7 +5,7 @@
 //! which one counts; the other is set aside.
 
 use std::collections::HashMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use crate::log::manager::Discovered;
 use crate::log::names::Directory;
@@ -106,6 +106,11 @@ impl Places {
     /// finds it. But a new replica in its place compacts other records than the copy has: the two must never be joined.
     pub(super) fn keep_copy(&mut self, name: &TopicPartition, path: PathBuf) {
         self.kept.insert(name.clone(), path);
+    }
+
+    /// The path of the unfinished copy of a partition that was found at the start.
+    pub(super) fn copy_path(&self, name: &TopicPartition) -> Option<&Path> {
+        self.copies.get(name).map(|(_, path)| path.as_path())
     }
 
     /// Takes the unfinished copy of a partition: its log directory and path.

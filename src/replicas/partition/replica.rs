@@ -64,6 +64,8 @@ pub struct Replica {
     pub(super) may_recopy: AtomicBool,
     /// Whether the log has failed in a way that only a copy of another replica's log can mend.
     is_log_unusable: AtomicBool,
+    /// Whether the node has started without the log, which may have had records.
+    is_homeless: AtomicBool,
     /// How many wait for the next fetches of followers ([`Replica::still_leads`], [`Replica::until_deleted`]).
     pub(super) leadership_checks: AtomicUsize,
 }
@@ -97,6 +99,7 @@ impl Replica {
             may_repair: AtomicBool::new(false),
             may_recopy: AtomicBool::new(false),
             is_log_unusable: AtomicBool::new(false),
+            is_homeless: AtomicBool::new(false),
             leadership_checks: AtomicUsize::new(0),
         }
     }
@@ -163,6 +166,16 @@ impl Replica {
 
     pub(super) fn is_log_unusable(&self) -> bool {
         self.is_log_unusable.load(Ordering::Acquire)
+    }
+
+    /// Takes a new replica offline because its log is missing. No empty one is made in its place.
+    pub(super) fn set_homeless(&self) {
+        self.is_homeless.store(true, Ordering::Release);
+        self.set_offline();
+    }
+
+    pub(super) fn is_homeless(&self) -> bool {
+        self.is_homeless.load(Ordering::Acquire)
     }
 
     pub(super) fn set_open(&self, open: bool) {

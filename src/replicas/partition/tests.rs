@@ -41,6 +41,7 @@ use crate::wire::records::BatchBuilder;
 mod deleted;
 mod gaps;
 mod lost;
+mod missing;
 mod moves;
 mod old_records;
 mod removed;
@@ -362,12 +363,9 @@ fn outlives_a_failure(call: Call, passes: usize) -> bool {
     files.fail_after(passes, call, std::io::ErrorKind::Other);
     let outcome = swap(&fixture.logs, &moving, log, future, NOW);
     let has_failed = files.forget_failures() == 0;
-    // The metadata gets the new log directory if the move is complete.
-    let (mut log, named) = match outcome {
-        Ok((log, Swapped::Done)) => (log, 1),
-        Ok((log, _)) => (log, 0),
-        Err(_) => (fixture.open(), 0),
-    };
+    // The metadata has the new log directory before the copy takes over.
+    let named = 1;
+    let mut log = outcome.map_or_else(|_| fixture.open(), |(log, _)| log);
     write(&mut log, 5, 10);
     log.flush(15, NOW).unwrap();
     for seed in 0..16 {
@@ -376,7 +374,7 @@ fn outlives_a_failure(call: Call, passes: usize) -> bool {
     }
     assert_eq!(found_after(files.after_kill(), named), 15, "{call:?} {passes} fails");
     // The next attempt succeeds.
-    if named == 0 && fixture.replica.log_dir() == 0 {
+    if fixture.replica.log_dir() == 0 {
         let mut future = open(&fixture.logs, &moving, 0, NOW).unwrap();
         while copy(&mut future, fixture.replica.shared_view(), NOW).unwrap() > 0 {}
         let (log, outcome) = swap(&fixture.logs, &moving, log, future, NOW).unwrap();

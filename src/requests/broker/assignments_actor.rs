@@ -1,8 +1,8 @@
 //! Reports to the controller which log directory holds each replica (KIP-858). It collects the replicas whose directory
 //! the metadata does not show yet, and sends them until the controller accepts them. It never chooses a directory.
 //!
-//! The report may come late: a broker serves its replicas wherever they are. The controller needs it to know which
-//! replicas a failed directory takes offline.
+//! One request is under way at a time, so reports take effect in their order. A move waits for its report
+//! ([`Announce`]). Others may come late, or be lost with this actor: `partition::reports` repeats them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,14 +11,14 @@ use std::time::Duration;
 use actix::fut::{ActorFutureExt, wrap_future};
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler};
 use arc_swap::ArcSwap;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 use super::lifecycle::State;
 use crate::controller::client::ControllerClient;
 use crate::error::ErrorCode;
 use crate::metadata::Image;
 use crate::metadata::topics::DIRECTORY_LOST;
-use crate::partition::mover_actor::Placed;
+use crate::partition::reports::{Announce, Placed};
 use crate::supervision::{DeathWatch, Stop};
 use crate::types::{NodeId, TopicIdPartition, Uuid};
 use crate::wire::messages::assign_replicas_to_dirs::{
@@ -53,16 +53,28 @@ struct Pending {
     lost: BTreeSet<TopicIdPartition>,
     /// The latest directory of each of the others.
     placed: BTreeMap<TopicIdPartition, Uuid>,
+    /// The moves that wait until the controller has the directory in `placed`.
+    waiting: BTreeMap<TopicIdPartition, Vec<oneshot::Sender<()>>>,
 }
 
 impl Pending {
     fn add(&mut self, Placed { id, directory }: Placed) {
+        if self.placed.get(&id) != Some(&directory) {
+            self.waiting.remove(&id);
+        }
         if directory == DIRECTORY_LOST {
             self.placed.remove(&id);
             self.lost.insert(id);
         } else {
             self.placed.insert(id, directory);
         }
+    }
+
+    fn announce(&mut self, Announce { placed, stored }: Announce) {
+        self.add(placed);
+        let waiting = self.waiting.entry(placed.id).or_default();
+        waiting.retain(|earlier| !earlier.is_closed());
+        waiting.push(stored);
     }
 
     /// The replicas for the next request.
@@ -73,24 +85,37 @@ impl Pending {
     }
 
     /// Removes the replicas of a request that was answered.
-    fn told(&mut self, sent: &[(TopicIdPartition, Uuid)]) {
+    fn answered(
+        &mut self,
+        sent: &[(TopicIdPartition, Uuid)],
+        refused: &BTreeSet<TopicIdPartition>,
+    ) {
         for (id, directory) in sent {
             if *directory == DIRECTORY_LOST {
                 self.lost.remove(id);
             } else if self.placed.get(id) == Some(directory) {
                 self.placed.remove(id);
+                let waiting = self.waiting.remove(id).filter(|_| !refused.contains(id));
+                waiting.into_iter().flatten().for_each(confirm);
             }
         }
     }
 
     fn retain(&mut self, is_news: impl Fn(&TopicIdPartition, Uuid) -> bool) {
         self.lost.retain(|id| is_news(id, DIRECTORY_LOST));
-        self.placed.retain(|id, directory| is_news(id, *directory));
+        // The metadata here may be behind a report that the controller has accepted, so a move waits for an answer.
+        self.placed
+            .retain(|id, directory| self.waiting.contains_key(id) || is_news(id, *directory));
     }
 
     fn count(&self) -> usize {
         self.lost.len() + self.placed.len()
     }
+}
+
+fn confirm(stored: oneshot::Sender<()>) {
+    // The move may have stopped waiting. Then it asks again.
+    let _ = stored.send(());
 }
 
 /// The actor.
@@ -121,7 +146,10 @@ impl Assignments {
         self.pending.retain(|id, directory| {
             let known = image.topics.partition_by_id(id.topic_id, id.partition);
             known.is_none_or(|known| {
+                let ends_eligibility =
+                    directory == DIRECTORY_LOST && known.is_eligible_beside_leader(node);
                 known.is_replica(node) && known.directory(node) != Some(directory)
+                    || ends_eligibility
             })
         });
     }
@@ -133,8 +161,9 @@ impl Assignments {
         let (state, broker_epoch) = *self.spec.standing.borrow();
         let supported = self.spec.image.load().features.metadata_version();
         if !supported.is_directory_assignment_supported() {
-            self.pending = Pending::default();
-            return;
+            // The metadata has no directories, so none of them is wrong.
+            let waiting = std::mem::take(&mut self.pending).waiting;
+            return waiting.into_values().flatten().for_each(confirm);
         }
         if state != State::Running {
             return self.send_later(BACKOFF, ctx);
@@ -150,7 +179,7 @@ impl Assignments {
             actor.busy = false;
             let wait = match answer {
                 Ok(response) if response.error_code == 0 => {
-                    actor.told(&sent, &response);
+                    actor.answered(&sent, &response);
                     GATHER
                 }
                 Ok(response) => {
@@ -164,15 +193,27 @@ impl Assignments {
         }));
     }
 
-    /// Refused replicas are not reported again: the next metadata will explain the refusal.
-    fn told(&mut self, sent: &[(TopicIdPartition, Uuid)], response: &AssignReplicasToDirsResponse) {
-        self.pending.told(sent);
-        let topics = response.directories.iter().flat_map(|directory| &directory.topics);
-        let partitions = topics.flat_map(|topic| &topic.partitions);
-        let refused = partitions.filter(|partition| partition.error_code != 0).count();
-        if refused > 0 {
-            tracing::warn!(refused, "the controller refused some replicas' directories");
+    /// Refused replicas are dropped: the next metadata will explain the refusal.
+    fn answered(
+        &mut self,
+        sent: &[(TopicIdPartition, Uuid)],
+        response: &AssignReplicasToDirsResponse,
+    ) {
+        let mut refused = BTreeSet::new();
+        for topic in response.directories.iter().flat_map(|directory| &directory.topics) {
+            let partitions = topic.partitions.iter().filter(|partition| partition.error_code != 0);
+            refused.extend(partitions.map(|partition| TopicIdPartition {
+                topic_id: topic.topic_id,
+                partition: partition.partition_index,
+            }));
         }
+        if !refused.is_empty() {
+            tracing::warn!(
+                refused = refused.len(),
+                "the controller refused some replicas' directories"
+            );
+        }
+        self.pending.answered(sent, &refused);
     }
 }
 
@@ -214,6 +255,15 @@ impl Handler<Placed> for Assignments {
     }
 }
 
+impl Handler<Announce> for Assignments {
+    type Result = ();
+
+    fn handle(&mut self, announce: Announce, ctx: &mut Self::Context) {
+        self.pending.announce(announce);
+        self.send_later(GATHER, ctx);
+    }
+}
+
 impl Handler<Stop> for Assignments {
     type Result = ();
 
@@ -239,9 +289,38 @@ mod tests {
         for expected in [DIRECTORY_LOST, directory] {
             let sent = pending.next();
             assert_eq!(sent, [(id, expected)]);
-            pending.told(&sent);
+            pending.answered(&sent, &BTreeSet::new());
         }
         assert_eq!(pending.count(), 0);
+    }
+
+    #[test]
+    fn a_move_goes_on_only_when_the_controller_has_stored_its_directory_last() {
+        let (id, [old, new]) = (id(1, 0), [8, 9].map(|byte| Uuid::from_bytes([byte; 16])));
+        let announce = |pending: &mut Pending| {
+            let (stored, answer) = oneshot::channel();
+            pending.announce(Announce { placed: Placed { id, directory: new }, stored });
+            answer
+        };
+        let (mut pending, none) = (Pending::default(), BTreeSet::new());
+        pending.add(Placed { id, directory: old });
+        let under_way = pending.next();
+        let mut answer = announce(&mut pending);
+        // The metadata here has the new directory, from an earlier process.
+        pending.retain(|_, directory| directory != new);
+        pending.answered(&under_way, &none);
+        assert_eq!(answer.try_recv(), Err(oneshot::error::TryRecvError::Empty));
+        pending.answered(&pending.next(), &none);
+        assert_eq!(answer.try_recv(), Ok(()));
+
+        let mut refused = announce(&mut pending);
+        pending.answered(&pending.next(), &BTreeSet::from([id]));
+        let mut replaced = announce(&mut pending);
+        let under_way = pending.next();
+        pending.add(Placed { id, directory: old });
+        pending.answered(&under_way, &none);
+        assert!(refused.try_recv().is_err() && replaced.try_recv().is_err());
+        assert_eq!(pending.next(), [(id, old)]);
     }
 
     #[test]

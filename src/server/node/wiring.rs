@@ -157,7 +157,7 @@ pub(super) fn subscribers(parts: &NodeParts) -> Vec<Port<Published>> {
     }
     if parts.config.is_broker() {
         subscribers.extend([
-            images(&parts.fetchers, replication::manager_actor::ImageChanged),
+            with_replicas(parts, images(&parts.fetchers, replication::manager_actor::ImageChanged)),
             images(&parts.groups, coordinator::manager_actor::ImageChanged),
             images(&parts.transactions, coordinator::manager_actor::ImageChanged),
             images(&parts.share_state, coordinator::manager_actor::ImageChanged),
@@ -165,6 +165,19 @@ pub(super) fn subscribers(parts: &NodeParts) -> Vec<Port<Published>> {
         ]);
     }
     subscribers
+}
+
+/// Withholds the images from before the registration of this process, for which the node starts no replicas.
+fn with_replicas(parts: &NodeParts, to: Port<Published>) -> Port<Published> {
+    let (node_id, incarnation_id) = (parts.config.node_id(), parts.incarnation_id);
+    let table = parts.table.clone();
+    Port::from_fn(move |published: Published| {
+        let me = published.image.cluster.broker(node_id);
+        match me.is_some_and(|me| me.incarnation_id == incarnation_id) || !table.is_empty() {
+            true => to.try_send(published),
+            false => Ok(()),
+        }
+    })
 }
 
 /// The port of an actor that receives only the image of what is published.

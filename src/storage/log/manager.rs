@@ -125,6 +125,11 @@ impl LogManager {
         &self.dirs
     }
 
+    /// Whether the log directory with this index exists, and has not failed.
+    pub fn is_working(&self, log_dir: usize) -> bool {
+        self.dirs.get(log_dir).is_some_and(|dir| !dir.is_offline())
+    }
+
     /// Has `told` called whenever a log directory fails, on the thread that notices.
     pub fn on_failure(&self, told: impl Fn() + Send + Sync + 'static) {
         self.failures.on_failure(told);

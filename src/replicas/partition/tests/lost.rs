@@ -9,7 +9,7 @@ use crate::metadata::topics::{DIRECTORY_LOST, DIRECTORY_UNASSIGNED, TopicImage};
 use crate::supervision::{Child, Handle};
 
 /// Partition 0 of `t`, which node 1 lacks by the metadata.
-fn image(replica: &Replica) -> Image {
+pub(super) fn image(replica: &Replica) -> Image {
     let mut image = Image::default();
     image.cluster.brokers.insert(1, Arc::new(BrokerRegistration { id: 1, ..Default::default() }));
     let mut topic = TopicImage::new("t", replica.id.topic_id);
@@ -26,7 +26,7 @@ fn image(replica: &Replica) -> Image {
 }
 
 /// The parts of the manager of node 1.
-fn manager_spec(table: &Arc<PartitionTable>, logs: Arc<LogManager>) -> ManagerSpec {
+pub(super) fn manager_spec(table: &Arc<PartitionTable>, logs: Arc<LogManager>) -> ManagerSpec {
     ManagerSpec {
         node_id: 1,
         incarnation_id: Uuid::default(),
@@ -49,7 +49,7 @@ fn manager(table: &Arc<PartitionTable>) -> PartitionManager {
 }
 
 /// The replica that a manager of node 1 starts for this one.
-async fn started(
+pub(super) async fn started(
     logs: Arc<LogManager>,
     image: Image,
     replica: &Replica,

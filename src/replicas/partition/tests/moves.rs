@@ -92,3 +92,24 @@ fn a_leader_that_has_not_written_knows_its_epoch_after_a_move() {
     let ends = [3, 4, 5].map(|epoch| log.view().end_offset_for_epoch(epoch));
     assert_eq!(ends, [Some((3, 10)), Some((3, 10)), Some((5, 10))]);
 }
+
+/// The next start would use the copy, because the metadata names its directory.
+#[test]
+fn a_log_takes_no_records_while_its_copy_may_have_its_name() {
+    let mut offline = 0;
+    for (renames, syncs) in (0..8).flat_map(|renames| (0..8).map(move |syncs| (renames, syncs))) {
+        let files = MemoryFiles::new();
+        let fixture = Fixture::new(files.clone());
+        let mut log = fixture.open();
+        write(&mut log, 3, 0);
+        let moving = Move::new(fixture.replica.clone(), 1, None);
+        let future = open(&fixture.logs, &moving, 0, NOW).unwrap();
+        files.fail_after(renames, Call::Rename, std::io::ErrorKind::Other);
+        files.fail_after(syncs, Call::SyncDir, std::io::ErrorKind::Other);
+        drop(swap(&fixture.logs, &moving, log, future, NOW));
+        let has_two = fixture.replica.log_dir() == 0 && files.list(Path::new("/two/t-0")).is_ok();
+        assert!(!has_two || fixture.replica.is_offline(), "rename {renames}, sync {syncs}");
+        offline += usize::from(has_two);
+    }
+    assert!(offline > 0, "the copy has always got its name back");
+}

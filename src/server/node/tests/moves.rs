@@ -83,6 +83,22 @@ fn places(files: &MemoryFiles) -> Vec<&'static str> {
     ["/data", "/more"].into_iter().filter(holds).collect()
 }
 
+/// Starts a node without the disk `/more`: it has failed, or was replaced. The records are all there, or nobody leads.
+async fn check_without_disk(files: MemoryFiles, is_replaced: bool, n: usize) {
+    let config = match is_replaced {
+        true => config(&[]),
+        false => two_dirs(),
+    };
+    files.break_under(Some(Path::new("/more")));
+    let node = Node::start(config, environment(&files)).await;
+    let replica = node.parts.table.find(&TopicPartition::new("topic", 0)).expect("it is assigned");
+    if !replica.is_offline() {
+        let end = replica.view().await.expect("the log opens").log_end_offset();
+        assert_eq!(end, RECORDS as i64, "death {n}");
+    }
+    node.try_stop().await;
+}
+
 async fn check(files: MemoryFiles, n: usize) {
     let node = Node::start(two_dirs(), environment(&files)).await;
     append(&node, "after".to_owned()).await;
@@ -118,6 +134,43 @@ fn a_death_at_any_time_of_a_move_leaves_one_whole_replica() {
         let step = deaths.len().div_ceil(LIVES);
         for (n, death) in deaths.into_iter().enumerate().step_by(step) {
             check(death.after_kill(), n).await;
+        }
+    });
+}
+
+#[test]
+fn no_log_begins_empty_if_one_disk_of_a_move_dies_with_the_node() {
+    actix_rt::System::new().block_on(async {
+        let (config, files) = (two_dirs(), MemoryFiles::new());
+        format(&config, &files);
+        let node = Node::start(config, environment(&files)).await;
+        node.ask(&create("topic", 1, &[]), CREATE).await.expect("answered");
+        for value in 0..RECORDS {
+            append(&node, value.to_string()).await;
+        }
+        let mut deaths = Vec::new();
+        // There and back, so that the old disk dies in one move, and the new disk in the other.
+        for _ in 0..2 {
+            let from = settled(&node, None).await;
+            let is_in = |log_dir| {
+                let image = node.parts.image.load();
+                let named = image.topics.partition("topic", 0).and_then(|one| one.directory(1));
+                named == node.parts.logs.directory_id(log_dir)
+            };
+            until(|| is_in(from)).await;
+            let held = hold("swap", "topic");
+            node.ask(&alter(["/more", "/data"][from]), 2).await.expect("answered");
+            held.reached().await;
+            // The controller knows of the new directory before the copy takes over.
+            until(|| is_in(1 - from)).await;
+            deaths.extend([files.after_kill(), files.after_kill()]);
+            drop(held);
+            settled(&node, Some(1 - from)).await;
+            deaths.extend([files.after_kill(), files.after_kill()]);
+        }
+        node.stop().await;
+        for (n, death) in deaths.into_iter().enumerate() {
+            check_without_disk(death, n % 2 == 0, n).await;
         }
     });
 }

@@ -1,0 +1,95 @@
+//! Decides which log directory the controller must know for each replica of this node (KIP-858).
+//!
+//! The controller elects a replica only while its directory works, and the next start looks for the records there. So
+//! no report may get lost: the manager compares the metadata with the replicas after each change and every few seconds,
+//! and reports each difference again. `broker::assignments_actor` sends the reports.
+
+use actix::Message;
+use tokio::sync::oneshot;
+
+use super::manager_actor::PartitionManager;
+use super::replica::Replica;
+use super::table::PartitionTable;
+use crate::log::manager::LogManager;
+use crate::metadata::Image;
+use crate::metadata::topics::{DIRECTORY_LOST, PartitionRegistration, is_reserved};
+use crate::types::{TopicIdPartition, Uuid};
+
+/// The log directory of a replica, for the controller.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Placed {
+    /// The replica.
+    pub id: TopicIdPartition,
+    /// The id of its log directory.
+    pub directory: Uuid,
+}
+
+impl Message for Placed {
+    type Result = ();
+}
+
+/// A report whose sender waits for the controller.
+#[derive(Debug)]
+pub struct Announce {
+    /// The report.
+    pub placed: Placed,
+    /// Answered when the controller has committed the directory, behind all earlier reports. Dropped if it refuses, or
+    /// if a report of another directory takes the place of this one.
+    pub stored: oneshot::Sender<()>,
+}
+
+impl Message for Announce {
+    type Result = ();
+}
+
+/// The directory that the metadata must name for a working replica: that of its copy during the last part of a move,
+/// else its own. None if the directory has no id.
+pub(super) fn directory_to_report(
+    table: &PartitionTable,
+    logs: &LogManager,
+    replica: &Replica,
+) -> Option<Uuid> {
+    let target = table.moving(&replica.id).filter(|moving| moving.is_announced());
+    let target = target.map(|moving| moving.to).filter(|to| logs.is_working(*to));
+    logs.directory_id(target.unwrap_or(replica.log_dir()))
+}
+
+impl PartitionManager {
+    /// Reports all replicas that the metadata has wrong.
+    pub(super) fn report_directories(&self, image: &Image) {
+        for replica in self.spec.table.all() {
+            let id = replica.id;
+            if let Some(registration) = image.topics.partition_by_id(id.topic_id, id.partition) {
+                self.report_directory(&replica, registration);
+            }
+        }
+    }
+
+    /// Reports the log directory of a replica, or its loss, unless the metadata has that.
+    pub(super) fn report_directory(&self, replica: &Replica, registration: &PartitionRegistration) {
+        let named = registration.directory(self.spec.node_id);
+        let directory = match replica.is_offline() {
+            true => self.must_report_loss(replica, registration).then_some(DIRECTORY_LOST),
+            false => directory_to_report(&self.spec.table, &self.spec.logs, replica)
+                .filter(|directory| named != Some(*directory)),
+        };
+        if let Some(directory) = directory {
+            // If the queue is full, the next comparison finds the difference again.
+            let _ = self.spec.placed.try_send(Placed { id: replica.id, directory });
+        }
+    }
+
+    /// Whether the controller has to act on an offline replica. It learns of failed directories by heartbeats.
+    fn must_report_loss(&self, replica: &Replica, registration: &PartitionRegistration) -> bool {
+        let me = self.spec.node_id;
+        let Some(named) = registration.directory(me).filter(|_| !replica.is_alone()) else {
+            return false;
+        };
+        let is_for_good =
+            replica.is_log_unusable() || replica.is_homeless() && !self.misses_directories();
+        let counts_as_working = is_reserved(&named) || self.working_dir(named).is_some();
+        // The first report takes it out of the in-sync set, perhaps into the eligible one. It is not replaced there.
+        is_for_good && registration.is_eligible_beside_leader(me)
+            || named != DIRECTORY_LOST && (counts_as_working || replica.is_log_unusable())
+    }
+}
