@@ -328,6 +328,8 @@ impl Controller {
     fn resign(&mut self, code: ErrorCode, context: &mut Context<Self>) {
         tracing::warn!(%code, "the controller resigns, its state may be ahead of the log");
         self.role = Role::Standby;
+        // The callers go on until they return. With the machine they would find the same work due for ever.
+        self.machine = None;
         self.refuse_all();
         self.watch.fail();
         context.stop();
@@ -501,5 +503,18 @@ impl Handler<Stop> for Controller {
     fn handle(&mut self, _: Stop, context: &mut Context<Self>) {
         self.refuse_all();
         context.stop();
+    }
+}
+
+#[cfg(test)]
+impl Controller {
+    /// Writes records as a timer does. True if the machine may decide more afterwards.
+    pub(super) fn goes_on_after(
+        &mut self,
+        records: Vec<VersionedRecord>,
+        context: &mut Context<Self>,
+    ) -> bool {
+        self.write(vec![records], Vec::new(), context);
+        self.machine.is_some()
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix::Actor;
+use actix::{Actor, Context, Handler, Message};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -24,7 +24,7 @@ use crate::wire::messages::controller_registration::ControllerRegistrationReques
 use crate::wire::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
 use crate::wire::messages::unregister_broker::UnregisterBrokerRequest;
 use crate::wire::messages::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
-use crate::wire::stored::metadata::{FeatureLevelRecord, MetadataRecord};
+use crate::wire::stored::metadata::{FeatureLevelRecord, MetadataRecord, PartitionChangeRecord};
 
 type Proposal = (Offset, Vec<Vec<VersionedRecord>>, oneshot::Sender<Result<Offset, ErrorCode>>);
 
@@ -263,5 +263,33 @@ fn new_voters_get_the_next_place_in_the_log() {
             tokio::task::yield_now().await;
         }
         assert_eq!(write("share.version", 1).await.err(), Some(ErrorCode::NotController));
+    });
+}
+
+/// Has the controller write the change of a partition that does not exist.
+struct Contradict;
+
+impl Message for Contradict {
+    type Result = bool;
+}
+
+impl Handler<Contradict> for Controller {
+    type Result = bool;
+
+    fn handle(&mut self, _: Contradict, context: &mut Context<Self>) -> bool {
+        let record = MetadataRecord::PartitionChange(PartitionChangeRecord::default());
+        self.goes_on_after(vec![(record, 0)], context)
+    }
+}
+
+/// The work of a timer would stay due, and the thread would repeat it for ever.
+#[test]
+fn a_record_that_cannot_be_applied_ends_the_machine() {
+    run(async {
+        let quorum = Arc::new(Quorum::default());
+        let (_, actor) = start(&quorum);
+        lead(&quorum, &actor).await;
+        assert_eq!(actor.ask(Contradict).await, Ok(false));
+        assert!(quorum.proposals.lock().is_empty());
     });
 }
