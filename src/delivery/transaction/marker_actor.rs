@@ -51,11 +51,11 @@ pub(super) const UNDER_WAY_MAX: usize = if cfg!(test) { 64 } else { 4_096 };
 /// The most transactions in one request.
 const BATCH_MAX: usize = 256;
 /// The most ends in one report to a shard: ids may be long, and batches are limited.
-const TOLD_MAX: usize = 8;
+const REPORT_MAX: usize = 8;
 /// The first pause before a retry, and the longest.
 const BACKOFF_MS: (u64, u64) = (20, 1_000);
 /// The time limit of a leader's response.
-const PATIENCE: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The future of a response.
 pub type Answer<T> = Pin<Box<dyn Future<Output = T>>>;
@@ -87,13 +87,13 @@ pub struct MarkerSpec {
 /// markers, by which partitions refuse those of a former coordinator.
 type ShardKey = (PartitionId, LeaderEpoch);
 
-/// The actor's knowledge of one shard.
+/// The state of the requests to one shard.
 #[derive(Default)]
-struct Line {
+struct ShardLink {
     /// Whether a request to the shard is under way, or scheduled after a pause.
-    asked: bool,
+    has_request: bool,
     /// Whether this actor has asked the shard before. The shard remembers the work that it has handed out.
-    known: bool,
+    has_polled: bool,
     under_way: UnderWay,
     /// How many of them are held up: a partition has no leader, or its leader refuses the marker for now, or does not
     /// answer.
@@ -107,74 +107,76 @@ type UnderWay = Arc<Mutex<BTreeSet<Written>>>;
 /// The actor.
 pub struct MarkerSender {
     spec: MarkerSpec,
-    lines: BTreeMap<ShardKey, Line>,
+    links: BTreeMap<ShardKey, ShardLink>,
     deliveries: mpsc::Sender<Delivery>,
     /// The other end, until the actor has started.
-    handed: Option<mpsc::Receiver<Delivery>>,
+    receiver: Option<mpsc::Receiver<Delivery>>,
     watch: DeathWatch,
 }
 
 impl MarkerSender {
     /// An actor that has asked no shard yet.
     pub fn new(spec: MarkerSpec, watch: DeathWatch) -> Self {
-        let (deliveries, handed) = mpsc::channel(1);
-        Self { spec, lines: BTreeMap::new(), deliveries, handed: Some(handed), watch }
+        let (deliveries, receiver) = mpsc::channel(1);
+        Self { spec, links: BTreeMap::new(), deliveries, receiver: Some(receiver), watch }
     }
 
     /// Starts to ask the shards that are new on this node.
-    fn look(&mut self, ctx: &mut Context<Self>) {
+    fn link_shards(&mut self, ctx: &mut Context<Self>) {
         let led = self.spec.shards.led();
-        self.lines.retain(|(partition, epoch), line| {
+        self.links.retain(|(partition, epoch), link| {
             let leads = led.get(partition) == Some(epoch);
-            line.asked &= leads;
+            link.has_request &= leads;
             // A shard that kept failing may come back for the same epoch. Nobody else may write its markers meanwhile:
             // a late one could end the producer's next transaction.
-            leads || !line.under_way.lock().is_empty()
+            leads || !link.under_way.lock().is_empty()
         });
         for shard in led {
-            self.lines.entry(shard).or_default();
-            self.ask(shard, ctx);
+            self.links.entry(shard).or_default();
+            self.poll_shard(shard, ctx);
         }
     }
 
     /// Waits for changes of this node's shards, for as long as the actor lives.
-    fn follow(&mut self, ctx: &mut Context<Self>) {
+    fn watch_shards(&mut self, ctx: &mut Context<Self>) {
         // In this order, or a change in between would be missed.
         let mut changes = self.spec.shards.changes();
-        self.look(ctx);
+        self.link_shards(ctx);
         let change = async move { changes.changed().await.is_ok() };
         ctx.spawn(wrap_future::<_, Self>(change).map(|changed, sender, ctx| {
             if changed {
-                sender.follow(ctx);
+                sender.watch_shards(ctx);
             }
         }));
     }
 
-    fn ask(&mut self, shard: ShardKey, ctx: &mut Context<Self>) {
-        let Some(line) = self.lines.get_mut(&shard) else { return };
+    /// Asks a shard for transactions that need markers.
+    fn poll_shard(&mut self, shard: ShardKey, ctx: &mut Context<Self>) {
+        let Some(link) = self.links.get_mut(&shard) else { return };
         let (partition, leader_epoch) = shard;
-        // A shard that has left may never come back. If it does, `look` has it asked again.
-        if line.asked || !self.spec.shards.leads_in(partition, leader_epoch) {
+        // A shard that has left may never come back. If it does, `link_shards` has it asked again.
+        if link.has_request || !self.spec.shards.leads_in(partition, leader_epoch) {
             return;
         }
-        line.asked = true;
-        let under_way = line.under_way.lock().len();
-        let max = room(under_way, line.held_up.load(Ordering::Relaxed)).min(BATCH_MAX);
+        link.has_request = true;
+        let under_way = link.under_way.lock().len();
+        let max = room(under_way, link.held_up.load(Ordering::Relaxed)).min(BATCH_MAX);
         if max == 0 {
             let pause = Duration::from_millis(BACKOFF_MS.0);
-            ctx.run_later(pause, move |sender, ctx| sender.release(shard, ctx));
+            ctx.run_later(pause, move |sender, ctx| sender.poll_again(shard, ctx));
             return;
         }
-        let request = TransactionRequest::AwaitMarkers { afresh: !line.known, max };
+        let request = TransactionRequest::AwaitMarkers { afresh: !link.has_polled, max };
         let shards = self.spec.shards.clone();
         let asking = async move { shards.ask_in(shard, request).await };
         ctx.spawn(
             wrap_future::<_, Self>(asking)
-                .map(move |answer, sender, ctx| sender.answered(shard, answer, ctx)),
+                .map(move |answer, sender, ctx| sender.deliver_markers(shard, answer, ctx)),
         );
     }
 
-    fn answered(
+    /// Begins the work in a shard's answer.
+    fn deliver_markers(
         &mut self,
         shard: ShardKey,
         answer: Result<TransactionReply, ErrorCode>,
@@ -184,33 +186,33 @@ impl MarkerSender {
             // A later request waits in the place of this one.
             return;
         }
-        let Some(line) = self.lines.get_mut(&shard) else { return };
+        let Some(link) = self.links.get_mut(&shard) else { return };
         let Ok(TransactionReply::Markers { markers, needs_producer_id }) = answer else {
             // The shard is loading, failing or moving. Its successor does not know this actor.
-            line.known = false;
+            link.has_polled = false;
             ctx.run_later(Duration::from_millis(100), move |sender, ctx| {
-                sender.release(shard, ctx);
+                sender.poll_again(shard, ctx);
             });
             return;
         };
-        line.known = true;
-        let fresh = |one: &Markers| line.under_way.lock().insert(written(one));
+        link.has_polled = true;
+        let fresh = |one: &Markers| link.under_way.lock().insert(written(one));
         let fresh: Vec<Markers> = markers.into_iter().filter(fresh).collect();
-        let (under_way, held_up) = (line.under_way.clone(), line.held_up.clone());
+        let (under_way, held_up) = (link.under_way.clone(), link.held_up.clone());
         let delivery = Delivery::new(self.spec.clone(), shard, fresh, under_way, held_up);
         let deliveries = self.deliveries.clone();
         // The receiver lives as long as this actor.
         let handing = async move { drop(deliveries.send(delivery).await) };
         ctx.spawn(wrap_future::<_, Self>(handing).map(move |(), sender, ctx| {
             if needs_producer_id {
-                sender.bring_producer_id(shard, ctx);
+                sender.send_producer_id(shard, ctx);
             } else {
-                sender.release(shard, ctx);
+                sender.poll_again(shard, ctx);
             }
         }));
     }
 
-    fn bring_producer_id(&self, shard: ShardKey, ctx: &mut Context<Self>) {
+    fn send_producer_id(&self, shard: ShardKey, ctx: &mut Context<Self>) {
         let (shards, id) = (self.spec.shards.clone(), (self.spec.producer_ids)());
         let bringing = async move {
             let brought = TransactionRequest::ProducerId(id.await?);
@@ -218,16 +220,16 @@ impl MarkerSender {
         };
         ctx.spawn(wrap_future::<_, Self>(bringing).map(move |answer, _, ctx| {
             let pause = pause_after(&answer);
-            ctx.run_later(pause, move |sender, ctx| sender.release(shard, ctx));
+            ctx.run_later(pause, move |sender, ctx| sender.poll_again(shard, ctx));
         }));
     }
 
     /// Allows the next request to the shard.
-    fn release(&mut self, shard: ShardKey, ctx: &mut Context<Self>) {
-        if let Some(line) = self.lines.get_mut(&shard) {
-            line.asked = false;
+    fn poll_again(&mut self, shard: ShardKey, ctx: &mut Context<Self>) {
+        if let Some(link) = self.links.get_mut(&shard) {
+            link.has_request = false;
         }
-        self.ask(shard, ctx);
+        self.poll_shard(shard, ctx);
     }
 }
 
@@ -238,7 +240,7 @@ const fn room(under_way: usize, held_up: usize) -> usize {
 
 /// Runs deliveries as long as the actor lives, each on a task of its own: thousands may wait, and the actor polls all
 /// that it has spawned itself whenever one of them goes on.
-async fn run_all(mut handed: mpsc::Receiver<Delivery>) {
+async fn run_deliveries(mut receiver: mpsc::Receiver<Delivery>) {
     let mut running = JoinSet::new();
     loop {
         tokio::select! {
@@ -250,7 +252,7 @@ async fn run_all(mut handed: mpsc::Receiver<Delivery>) {
                     resume_unwind(panic);
                 }
             }
-            Some(delivery) = handed.recv() => drop(running.spawn_local(delivery.run())),
+            Some(delivery) = receiver.recv() => drop(running.spawn_local(delivery.run())),
             else => return,
         }
     }
@@ -272,7 +274,7 @@ fn written(one: &Markers) -> Written {
 }
 
 /// The shard's answer to a report, and the transactions in it.
-type Told = (Result<TransactionReply, ErrorCode>, Vec<Written>);
+type ReportAnswer = (Result<TransactionReply, ErrorCode>, Vec<Written>);
 
 /// The markers of some transactions of one shard, while they are being written.
 struct Delivery {
@@ -280,13 +282,13 @@ struct Delivery {
     shard: ShardKey,
     open: Vec<Markers>,
     /// The answers of leaders, as they come.
-    answers: JoinSet<Result<WriteTxnMarkersResponse, ErrorCode>>,
+    leader_answers: JoinSet<Result<WriteTxnMarkersResponse, ErrorCode>>,
     /// The leaders that have not answered yet, by the task that waits for the answer.
-    asked: HashMap<Id, NodeId>,
+    awaited_leaders: HashMap<Id, NodeId>,
     /// The complete transactions that the shard does not know of yet.
-    untold: Vec<Written>,
+    unreported: Vec<Written>,
     /// The shard's answers to reports of complete transactions, as they come.
-    reports: JoinSet<Told>,
+    reports: JoinSet<ReportAnswer>,
     /// The complete transactions whose report the shard has refused.
     refused: Vec<Written>,
     under_way: UnderWay,
@@ -298,8 +300,8 @@ struct Delivery {
 
 impl Drop for Delivery {
     fn drop(&mut self) {
-        self.wait_for(Waiting::default(), 0);
-        self.forget(&self.untold);
+        self.set_waiting(Waiting::default(), 0);
+        self.end_work_on(&self.unreported);
     }
 }
 
@@ -312,23 +314,23 @@ impl Delivery {
         held_up: Arc<AtomicUsize>,
     ) -> Self {
         let mut new = Self {
-            untold: open.iter().map(written).collect(),
+            unreported: open.iter().map(written).collect(),
             spec,
             shard,
             open,
-            answers: JoinSet::new(),
-            asked: HashMap::new(),
+            leader_answers: JoinSet::new(),
+            awaited_leaders: HashMap::new(),
             reports: JoinSet::new(),
             refused: Vec::new(),
             under_way,
             held_up: (held_up, 0),
             waiting: Waiting::default(),
         };
-        new.wait_for(Waiting { under_way: new.open.len(), ..Waiting::default() }, 0);
+        new.set_waiting(Waiting { under_way: new.open.len(), ..Waiting::default() }, 0);
         new
     }
 
-    fn wait_for(&mut self, now: Waiting, held_up: usize) {
+    fn set_waiting(&mut self, now: Waiting, held_up: usize) {
         let before = std::mem::replace(&mut self.waiting, now);
         self.spec.metrics.transactions.wait_for(before, now);
         let before = std::mem::replace(&mut self.held_up.1, held_up);
@@ -337,7 +339,7 @@ impl Delivery {
     }
 
     /// Removes transactions from those in work.
-    fn forget(&self, done: &[Written]) {
+    fn end_work_on(&self, done: &[Written]) {
         let mut under_way = self.under_way.lock();
         for one in done {
             under_way.remove(one);
@@ -355,86 +357,86 @@ impl Delivery {
             let (partition, leader_epoch) = self.shard;
             let leads = self.spec.shards.leads_in(partition, leader_epoch);
             // As long as a leader may still get a marker, a shard that comes back must not have it written again.
-            if self.is_done() || !leads && self.answers.is_empty() {
+            if self.is_done() || !leads && self.leader_answers.is_empty() {
                 return;
             }
-            let without_leader = if leads { self.ask() } else { 0 };
+            let without_leader = if leads { self.send_to_leaders() } else { 0 };
             // Some transactions have no partition left from the beginning.
-            self.tell();
-            self.listen(Duration::from_millis(pause_ms)).await;
-            self.note(without_leader, pause_ms == BACKOFF_MS.1);
+            self.report_to_shard();
+            self.await_answers(Duration::from_millis(pause_ms)).await;
+            self.count_waiting(without_leader, pause_ms == BACKOFF_MS.1);
             pause_ms = (pause_ms * 2).min(BACKOFF_MS.1);
         }
     }
 
     /// Asks all leaders that owe no answer, at the same time. Returns the number of transactions with a partition that
     /// has no leader.
-    fn ask(&mut self) -> usize {
+    fn send_to_leaders(&mut self) -> usize {
         let image = self.spec.image.load_full();
         let (requests, without_leader) = requests(&image, self.shard.1, &mut self.open);
         for (leader, request) in requests {
             let sink = self.spec.sink.clone();
-            let asking = self.answers.spawn_local(async move {
-                let answer = tokio::time::timeout(PATIENCE, sink(leader, request)).await;
+            let asking = self.leader_answers.spawn_local(async move {
+                let answer = tokio::time::timeout(RESPONSE_TIMEOUT, sink(leader, request)).await;
                 answer.unwrap_or(Err(ErrorCode::RequestTimedOut))
             });
-            self.asked.insert(asking.id(), leader);
+            self.awaited_leaders.insert(asking.id(), leader);
         }
         without_leader
     }
 
     /// Takes the answers of leaders and of the shard until the pause is over, so that a silent one delays only its own
     /// part.
-    async fn listen(&mut self, pause: Duration) {
+    async fn await_answers(&mut self, pause: Duration) {
         let mut pause = pin!(tokio::time::sleep(pause));
         while !self.is_done() {
             tokio::select! {
                 // The order is fixed, so that a simulation can repeat a run.
                 biased;
-                Some(answer) = self.answers.join_next_with_id() => self.take(answer),
-                Some(told) = self.reports.join_next() => self.told(told),
+                Some(answer) = self.leader_answers.join_next_with_id() => self.leader_answered(answer),
+                Some(answer) = self.reports.join_next() => self.shard_answered(answer),
                 () = &mut pause => return,
             }
         }
     }
 
-    fn take(
+    fn leader_answered(
         &mut self,
         answer: Result<(Id, Result<WriteTxnMarkersResponse, ErrorCode>), JoinError>,
     ) {
         let panicked = |error: JoinError| (error.id(), Err(ErrorCode::UnknownServerError));
         let (asking, answer) = answer.unwrap_or_else(panicked);
-        let Some(leader) = self.asked.remove(&asking) else { return };
+        let Some(leader) = self.awaited_leaders.remove(&asking) else { return };
         give_back(&mut self.open, leader);
         match answer {
             Ok(response) => {
                 let marked = apply_response(&mut self.open, &response);
                 self.spec.metrics.transactions.marked(marked);
-                self.tell();
+                self.report_to_shard();
             }
             Err(code) => tracing::debug!(leader, ?code, "markers will be sent again"),
         }
     }
 
     /// Counts the transactions that wait for the next round. If it `is_late`, the others wait for a silent leader.
-    fn note(&mut self, without_leader: usize, is_late: bool) {
+    fn count_waiting(&mut self, without_leader: usize, is_late: bool) {
         let under_way = self.open.len();
         let waiting = self.open.iter().filter(|one| !one.partitions.is_empty()).count();
         let retried = waiting.saturating_sub(without_leader);
         let held_up = if is_late { under_way } else { waiting };
-        self.wait_for(Waiting { under_way, retried, without_leader }, held_up);
+        self.set_waiting(Waiting { under_way, retried, without_leader }, held_up);
     }
 
     /// Reports the complete transactions to the shard. Its answer may take long, if a replica of its log hangs. A
     /// transaction that a partition refused stays as it is, as in Kafka.
-    fn tell(&mut self) {
+    fn report_to_shard(&mut self) {
         let is_done = |one: &mut Markers| one.partitions.is_empty() && one.asked.is_empty();
         let mut done = std::mem::take(&mut self.refused);
         let ended = self.open.extract_if(.., is_done).filter(|one| !one.is_refused);
         done.extend(ended.map(|one| written(&one)));
-        for done in done.chunks(TOLD_MAX) {
-            self.forget(done);
-            self.untold.retain(|one| !done.contains(one));
+        for done in done.chunks(REPORT_MAX) {
+            self.end_work_on(done);
+            self.unreported.retain(|one| !done.contains(one));
             let (shards, shard, done) = (self.spec.shards.clone(), self.shard, done.to_vec());
             self.reports.spawn_local(async move {
                 let report = TransactionRequest::MarkersWritten(done.clone());
@@ -443,9 +445,9 @@ impl Delivery {
         }
     }
 
-    fn told(&mut self, told: Result<Told, JoinError>) {
+    fn shard_answered(&mut self, answer: Result<ReportAnswer, JoinError>) {
         // As a panic anywhere in a delivery, this ends the actor.
-        let (answer, done) = told.unwrap_or_else(|error| resume_unwind(error.into_panic()));
+        let (answer, done) = answer.unwrap_or_else(|error| resume_unwind(error.into_panic()));
         match answer {
             // The shard's mailbox was full. It hands out no end twice, so this actor must repeat the report.
             Ok(TransactionReply::Refused(code))
@@ -454,7 +456,7 @@ impl Delivery {
                 // These are in work again: a successor of the shard that hands them out must not have them written in
                 // parallel.
                 self.under_way.lock().extend(done.iter().cloned());
-                self.untold.extend_from_slice(&done);
+                self.unreported.extend_from_slice(&done);
                 self.refused.extend(done);
             }
             Ok(_) => {}
@@ -469,10 +471,10 @@ impl Actor for MarkerSender {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         let _ = &self.watch;
-        if let Some(handed) = self.handed.take() {
-            ctx.spawn(wrap_future::<_, Self>(run_all(handed)));
+        if let Some(receiver) = self.receiver.take() {
+            ctx.spawn(wrap_future::<_, Self>(run_deliveries(receiver)));
         }
-        self.follow(ctx);
+        self.watch_shards(ctx);
     }
 }
 
