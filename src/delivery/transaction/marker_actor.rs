@@ -448,21 +448,24 @@ impl Delivery {
     fn shard_answered(&mut self, answer: Result<ReportAnswer, JoinError>) {
         // As a panic anywhere in a delivery, this ends the actor.
         let (answer, done) = answer.unwrap_or_else(|error| resume_unwind(error.into_panic()));
-        match answer {
-            // The shard's mailbox was full. It hands out no end twice, so this actor must repeat the report.
-            Ok(TransactionReply::Refused(code))
-            | Err(code @ ErrorCode::CoordinatorNotAvailable) => {
-                tracing::debug!(?self.shard, ?code, "a shard will be told again");
-                // These are in work again: a successor of the shard that hands them out must not have them written in
-                // parallel.
-                self.under_way.lock().extend(done.iter().cloned());
-                self.unreported.extend_from_slice(&done);
-                self.refused.extend(done);
-            }
-            Ok(_) => {}
+        // The shard hands out no end twice, so this actor must repeat a report that has failed. But only that: before
+        // transaction version 2, a repeated report would complete the producer's next transaction without its markers.
+        let again = match answer {
+            Ok(TransactionReply::NotCompleted(some)) => some,
+            // The shard's mailbox was full, or too few replicas are in sync.
+            Ok(TransactionReply::Refused(_)) | Err(ErrorCode::CoordinatorNotAvailable) => done,
+            Ok(_) => return,
             // The shard's successor will have all markers written again, which has no effect.
-            Err(code) => tracing::debug!(?self.shard, ?code, "a shard is gone before its ends"),
-        }
+            Err(code) => {
+                tracing::debug!(?self.shard, ?code, "a shard is gone before its ends");
+                return;
+            }
+        };
+        tracing::debug!(?self.shard, count = again.len(), "a report to a shard will be repeated");
+        // These are in work again: a successor of the shard that hands them out must not have them written in parallel.
+        self.under_way.lock().extend(again.iter().cloned());
+        self.unreported.extend_from_slice(&again);
+        self.refused.extend(again);
     }
 }
 

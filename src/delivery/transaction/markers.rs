@@ -74,7 +74,7 @@ impl TransactionMachine {
         out: &mut Decision<Self>,
     ) -> TransactionReply {
         let written: BTreeSet<&Written> = written.iter().collect();
-        let mut reply = TransactionReply::Done;
+        let mut left = Vec::new();
         for one in written {
             let Some(known) = self.transactions.get(&one.transactional_id) else { continue };
             let is_it = known.status.is_preparing()
@@ -84,12 +84,12 @@ impl TransactionMachine {
                 continue;
             }
             let next = complete(known, now);
-            // A transaction that cannot be written must not block the others. The sender will report all of them again.
-            if let Err(code) = self.write(&one.transactional_id, &next, out) {
-                reply = TransactionReply::Refused(code);
+            // A transaction that cannot be written must not block the others. The sender will report it again.
+            if self.write(&one.transactional_id, &next, out).is_err() {
+                left.push(one.clone());
             }
         }
-        reply
+        if left.is_empty() { TransactionReply::Done } else { TransactionReply::NotCompleted(left) }
     }
 }
 

@@ -138,6 +138,8 @@ pub enum TransactionReply {
     /// To [`TransactionRequest::MarkersWritten`] and [`TransactionRequest::ProducerId`], and to a
     /// [`TransactionRequest::AwaitMarkers`] that a later one replaces.
     Done,
+    /// To [`TransactionRequest::MarkersWritten`]: the end of these cannot be written. The others are complete.
+    NotCompleted(Vec<Written>),
     /// To [`TransactionRequest::Survey`]: the number of transactions in each state, in the order of the states'
     /// numbers.
     Survey([usize; 6]),

@@ -10,7 +10,7 @@ use super::super::machine::TransactionMachine;
 use super::super::marker_actor::{
     MarkerSender, MarkerSink, MarkerSpec, UNDER_WAY_MAX, pause_after,
 };
-use super::super::request::{TransactionReply, TransactionRequest};
+use super::super::request::{TransactionReply, TransactionRequest, Written};
 use super::super::settings::Settings;
 use crate::clock::Clock;
 use crate::coordinator::actor::{Shard, ShardSpec};
@@ -245,4 +245,41 @@ fn transactions_whose_markers_are_refused_hold_up_no_others() {
 #[test]
 fn transactions_of_a_silent_leader_hold_up_no_others() {
     actix_rt::System::new().block_on(hold_up(2));
+}
+
+/// A repeated report of the other one could complete its producer's next transaction, without markers.
+#[test]
+fn only_the_transaction_whose_end_cannot_be_written_is_reported_again() {
+    let mut shard = super::shard::Shard::new(Settings::default(), 1);
+    let ids = ["short".to_owned(), "long".repeat(1_000)];
+    let written = ids.map(|id| {
+        let producer_id = shard.fresh_id();
+        shard.ask(TransactionRequest::Init {
+            transactional_id: id.clone(),
+            timeout_ms: 60_000,
+            expected: None,
+            fresh_id: Some(producer_id),
+        });
+        shard.ask(TransactionRequest::AddPartitions {
+            transactional_id: id.clone(),
+            producer_id,
+            producer_epoch: 0,
+            partitions: vec![TopicPartition::new("t", 0)],
+            verify_only: false,
+            client_version: 0,
+        });
+        shard.ask(TransactionRequest::End {
+            transactional_id: id.clone(),
+            producer_id,
+            producer_epoch: 0,
+            committed: true,
+            client_version: 0,
+            fresh_id: None,
+        });
+        Written { transactional_id: id.into(), producer_id, producer_epoch: 0 }
+    });
+    shard.machine.settings.batch_bytes_max = 2_000;
+    let replies = shard.ask(TransactionRequest::MarkersWritten(written.to_vec()));
+    assert_eq!(replies[0].1, TransactionReply::NotCompleted(written[1..].to_vec()));
+    assert_eq!(shard.machine.preparing.len(), 1);
 }
