@@ -63,8 +63,11 @@ impl QuorumActor {
 
     /// Writes and syncs again after a while. Until then, new proposals wait too.
     fn flush_later(&mut self, error: &Error, ctx: &mut Context<Self>) {
-        tracing::warn!(%error, "the metadata log waits for what is short");
-        self.stalled_since.get_or_insert(self.spec.clock.monotonic());
+        let now = self.spec.clock.monotonic();
+        // Once, and not with each attempt.
+        if now - *self.stalled_since.get_or_insert(now) < SHORTAGE_RETRY.as_millis() as Millis {
+            tracing::warn!(%error, "the metadata log waits for what is short");
+        }
         self.flush_due = true;
         ctx.run_later(SHORTAGE_RETRY, Self::flush);
     }

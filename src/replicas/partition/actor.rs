@@ -99,6 +99,8 @@ pub(super) struct PartitionActor {
     pub(super) state: State,
     /// Whether the last attempt to open the log has failed. A first error of the disk may pass.
     pub(super) has_failed_to_open: bool,
+    /// Whether the last write has failed.
+    has_failed_to_write: bool,
     /// Appends that are written and wait for other replicas.
     pub(super) uncommitted: Uncommitted,
     /// Groups that are written and wait for a sync.
@@ -160,6 +162,7 @@ impl PartitionActor {
             spec,
             state: State::AtRest,
             has_failed_to_open: false,
+            has_failed_to_write: false,
             uncommitted: Uncommitted::default(),
             unsynced: Vec::new(),
             syncing: false,
@@ -226,10 +229,9 @@ impl PartitionActor {
         #[cfg(debug_assertions)]
         crate::faults::pass("append", &self.spec.replica.name.topic);
         // Without appends the log must not note an epoch that this node may not lead.
-        if !group.is_empty()
-            && let Err(error) = log.append_as_leader(&mut group, epoch, now)
-        {
-            tracing::error!(partition = %self.spec.replica.name, %error, "the log cannot be written to");
+        if !group.is_empty() {
+            let error = log.append_as_leader(&mut group, epoch, now).err();
+            note_write(&mut self.has_failed_to_write, &self.spec.replica, error.as_ref());
         }
         let result = |append: PendingAppend| {
             append.result.unwrap_or(Err(ErrorCode::KafkaStorageError.into()))
@@ -253,6 +255,14 @@ impl PartitionActor {
                 actor.write(appends, ctx);
             }
         }));
+    }
+}
+
+/// Logs a failed write. Producers try again many times a second, so a shortage that lasts is logged once.
+fn note_write(has_failed: &mut bool, replica: &Replica, error: Option<&Error>) {
+    let has_failed_before = std::mem::replace(has_failed, error.is_some());
+    if let Some(error) = error.filter(|error| !has_failed_before || !error.is_shortage()) {
+        tracing::error!(partition = %replica.name, %error, "the log cannot be written to");
     }
 }
 

@@ -15,7 +15,20 @@ use crate::error::{Error, ErrorCode};
 use crate::log::manager::LogManager;
 use crate::log::names;
 use crate::supervision::{AddChild, Child, RemoveChild, Supervisor};
-use crate::types::{TopicPartition, Uuid};
+use crate::types::{Millis, TopicPartition, Uuid};
+
+/// How often files that wait for their removal look whether their room is needed.
+const ROOM_CHECK: Duration = Duration::from_secs(1);
+
+/// Waits for `file.delete.delay.ms`, or until the log directory is full.
+pub(super) async fn until_removable(logs: &LogManager, log_dir: usize, delay_ms: Millis) {
+    let mut left = Duration::from_millis(delay_ms.unsigned_abs());
+    while !left.is_zero() && !logs.is_full(log_dir) {
+        let pause = left.min(ROOM_CHECK);
+        tokio::time::sleep(pause).await;
+        left -= pause;
+    }
+}
 
 /// Creates the directories of new replicas.
 pub(super) async fn make_dirs(opening: Arc<Opening>, new: Vec<Arc<Replica>>) {
@@ -88,7 +101,9 @@ pub(super) async fn remove_replica(
     match renamed {
         Ok(path) => {
             let delay_ms = replica.settings().config.file_delete_delay_ms;
-            tokio::time::sleep(Duration::from_millis(delay_ms.unsigned_abs())).await;
+            until_removable(&logs, replica.log_dir(), delay_ms).await;
+            // Its view has the segments, and open files keep their room.
+            drop(replica);
             drop(crate::blocking::spawn_blocking(move || {
                 if let Err(error) = logs.remove_dir(&path) {
                     tracing::warn!(path = %path.display(), %error, "a deleted partition's directory stays");

@@ -39,9 +39,11 @@ impl PartitionActor {
                 actor.wait_for_flush(ctx);
             }
             Ok(Err(error)) => {
-                tracing::error!(partition = %actor.spec.replica.name, %error, "the log cannot be opened");
                 actor.state = State::Failed(error.code());
                 let is_first = !std::mem::replace(&mut actor.has_failed_to_open, true);
+                if is_first || !error.is_shortage() {
+                    tracing::error!(partition = %actor.spec.replica.name, %error, "the log cannot be opened");
+                }
                 // Nobody else may have the log, least of all a new one.
                 if error.is_shortage() || is_first && matches!(error, Error::Io(_)) {
                     // The first message after that time has it opened again.

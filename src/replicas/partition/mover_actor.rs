@@ -22,6 +22,7 @@ use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 
+use super::directories::until_removable;
 use super::future_log::{self, FutureLog, Move, Swapped};
 use super::replica::Replica;
 use super::reports::{Announce, Placed, directory_to_report};
@@ -414,16 +415,16 @@ impl Copying {
         let replica = &self.moving.replica;
         tracing::info!(partition = %replica.name, to = self.moving.to, from = old, "a replica has moved");
         self.spec.table.end_move(&self.moving);
-        self.remove_source();
+        self.remove_source(old);
     }
 
     /// Removes the old directory after `file.delete.delay.ms`, when no reader needs its files any more.
-    fn remove_source(&self) {
+    fn remove_source(&self, old: usize) {
         let Some(path) = self.moving.take_source() else { return };
         let logs = self.spec.logs.clone();
         let delay_ms = self.moving.replica.settings().config.file_delete_delay_ms;
         actix_rt::spawn(async move {
-            tokio::time::sleep(Duration::from_millis(delay_ms.unsigned_abs())).await;
+            until_removable(&logs, old, delay_ms).await;
             remove(logs, path).await;
         });
     }

@@ -34,6 +34,8 @@ pub(super) enum Task {
     HighWatermarks,
     /// Look whether the master keys have changed.
     MasterKeys,
+    /// In full log directories: delete all that may be deleted, and remove the files at once. Not on the schedule.
+    Room,
 }
 
 impl Task {
@@ -59,6 +61,7 @@ impl Task {
             Self::StartOffsets => "checkpoint of start offsets",
             Self::HighWatermarks => "checkpoint of high watermarks",
             Self::MasterKeys => "master keys",
+            Self::Room => "room in full log directories",
         }
     }
 
@@ -76,6 +79,7 @@ impl Task {
             Self::HighWatermarks => config.replica_high_watermark_checkpoint_interval_ms(),
             Self::MasterKeys if config.encryption_keys_location().is_empty() => Millis::MAX,
             Self::MasterKeys => MASTER_KEYS_INTERVAL_MS,
+            Self::Room => Millis::MAX,
         };
         interval_ms.max(1)
     }

@@ -5,6 +5,8 @@
 //!
 //! There is one round at a time, partition by partition, so that ten thousand logs never use the disk at once. Work
 //! that becomes due during a round is left to the next one. Checkpoints only read the views, and need no round.
+//!
+//! A full log directory waits for no interval and no delay: records that were deleted there free their room at once.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::PathBuf;
@@ -39,6 +41,8 @@ use crate::types::{Millis, TopicIdPartition};
 const PATIENCE: Duration = Duration::from_secs(30);
 /// The longest sleep, so that a clock that was set forward is noticed.
 const SLEEP_MAX_MS: Millis = 60_000;
+/// How often a full log directory gets a round.
+const ROOM_EVERY: Duration = Duration::from_secs(1);
 /// After this many partitions, other tasks on the thread may run.
 const TURN: usize = 64;
 
@@ -110,6 +114,17 @@ impl Upkeep {
         ctx.run_later(Duration::from_millis(wait_ms.unsigned_abs()), Self::tick);
     }
 
+    fn make_room(&mut self, ctx: &mut Context<Self>) {
+        if !self.full_dirs().is_empty() {
+            self.pending.insert(Task::Room);
+            self.begin_round(self.spec.clock.now(), ctx);
+        }
+    }
+
+    fn full_dirs(&self) -> Vec<usize> {
+        (0..self.spec.logs.dirs().len()).filter(|at| self.spec.logs.is_full(*at)).collect()
+    }
+
     /// Sets the offsets of open logs, and writes the checkpoint `name`. No replica leaves the table meanwhile, because
     /// the manager runs on this thread.
     fn checkpoint(&self, name: &'static str) {
@@ -147,7 +162,8 @@ impl Upkeep {
         let mut names: Vec<_> = tasks.iter().map(|task| task.name()).collect();
         names.extend((!due.is_empty()).then_some("removal of deleted partitions"));
         self.watch.detail(format!("last: {}", names.join(", ")));
-        let round = Round { spec: self.spec.clone(), tasks, due, removals: Vec::new() };
+        let full = self.full_dirs();
+        let round = Round { spec: self.spec.clone(), tasks, full, due, removals: Vec::new() };
         ctx.spawn(wrap_future::<_, Self>(round.run()).map(|removals, upkeep, _| {
             upkeep.running = false;
             upkeep.removals.extend(removals);
@@ -180,6 +196,8 @@ impl Upkeep {
 struct Round {
     spec: UpkeepSpec,
     tasks: BTreeSet<Task>,
+    /// The log directories that were full when the round began. All their partitions free room, not only the first.
+    full: Vec<usize>,
     /// Partitions with files that can be removed from the disk.
     due: BTreeSet<TopicIdPartition>,
     removals: Vec<(TopicIdPartition, Millis)>,
@@ -207,6 +225,8 @@ impl Round {
             }
             match tokio::time::timeout(PATIENCE, self.keep(replica)).await {
                 Ok(Ok(())) => {}
+                // These rounds come each second, and a log that does not open has said so.
+                Ok(Err(_)) if self.full.contains(&replica.log_dir()) => {}
                 Ok(Err(code)) => {
                     tracing::warn!(partition = %replica.name, %code, "the log is not kept in order");
                 }
@@ -227,11 +247,14 @@ impl Round {
         if self.due.contains(&replica.id) {
             return true;
         }
+        let needs_room = self.full.contains(&replica.log_dir());
         let Some(view) = replica.open_view() else {
-            return self.tasks.contains(&Task::Retention) && self.may_have_too_much(replica).await;
+            let deletes = needs_room || self.tasks.contains(&Task::Retention);
+            return deletes && self.may_have_too_much(replica).await;
         };
         let all = [Task::Retention, Task::Producers, Task::Flush];
-        all.iter().any(|task| self.tasks.contains(task))
+        needs_room
+            || all.iter().any(|task| self.tasks.contains(task))
             || self.tasks.contains(&Task::Sealed) && view.has_unsynced_segments()
     }
 
@@ -251,9 +274,12 @@ impl Round {
 
     async fn keep(&mut self, replica: &Arc<Replica>) -> Result<(), ErrorCode> {
         let (now, tasks) = (self.spec.clock.now(), self.tasks.clone());
-        let turn = replica.with_log(move |log| take_turn(log, &tasks, now)).await?;
+        let needs_room = self.full.contains(&replica.log_dir());
+        let turn = replica.with_log(move |log| take_turn(log, &tasks, needs_room, now)).await?;
         match turn.retained {
             Ok(retained) => self.spec.metrics.logs.deleted(retained.segments, retained.bytes),
+            // The log directory has said so.
+            Err(error) if needs_room && error.is_disk_full() => {}
             Err(error) => {
                 tracing::error!(partition = %replica.name, %error, "retention fails");
             }
@@ -323,8 +349,13 @@ async fn flush(
 }
 
 /// The part of the work that a partition's actor does.
-fn take_turn(log: &mut Log, tasks: &BTreeSet<Task>, now: Millis) -> Turn {
-    let retained = match tasks.contains(&Task::Retention) {
+fn take_turn(log: &mut Log, tasks: &BTreeSet<Task>, needs_room: bool, now: Millis) -> Turn {
+    if needs_room && log.log_start_offset() == log.log_end_offset() {
+        // All records are deleted, but the active segment is only removed when another one follows. After an error the
+        // earlier ones go, which makes room for the next attempt.
+        drop(log.roll(None, now));
+    }
+    let retained = match needs_room || tasks.contains(&Task::Retention) {
         true => log.retain(now),
         false => Ok(Retained::default()),
     };
@@ -335,7 +366,7 @@ fn take_turn(log: &mut Log, tasks: &BTreeSet<Task>, now: Millis) -> Turn {
         true => log.prepare_keys(),
         false => Ok(None),
     };
-    let remove = log.take_due(now);
+    let remove = log.take_due(if needs_room { Millis::MAX } else { now });
     let flush = if tasks.contains(&Task::Flush) && log.is_flush_due(now) {
         log.prepare_flush(log.log_end_offset())
     } else if tasks.contains(&Task::Sealed) {
@@ -351,6 +382,7 @@ impl Actor for Upkeep {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         ctx.notify(Tick);
+        ctx.run_interval(ROOM_EVERY, Self::make_room);
     }
 }
 

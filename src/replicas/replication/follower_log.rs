@@ -99,7 +99,9 @@ pub fn carry_out(
                 log.accept_gap();
             }
             if is_expected && !records.is_empty() {
-                append(log, &records, leader_epoch, now)?;
+                // On a full disk, only deleted records make room for these.
+                append(log, &records, leader_epoch, now)
+                    .inspect_err(|_| drop(adopt_start(log, leader.start)))?;
                 if log.log_end_offset() == before.end {
                     return Err(without_effect("the records"));
                 }

@@ -30,8 +30,10 @@ pub(super) fn cordoned(logs: &LogManager, config: &Config, image: &Image) -> Opt
     image.features.metadata_version().is_cordoned_log_dirs_supported().then_some(ids)
 }
 
-/// Handles the failures so far and those to come.
+/// Handles the failures so far and those to come, and reserves room for the time when a disk is full.
 pub(super) fn watch(parts: &Arc<NodeParts>) {
+    let working = parts.logs.dirs().iter().filter(|dir| !dir.is_offline());
+    working.for_each(|dir| dir.room().keep_reserve());
     // A strong reference would be a cycle: the parts own the directories.
     let weak = Arc::downgrade(parts);
     parts.logs.on_failure(move || {

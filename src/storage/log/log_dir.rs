@@ -12,6 +12,7 @@ use super::checkpointed_offsets::CheckpointedOffsets;
 use super::files::watched::Failures;
 use super::files::{File, Files};
 use super::meta_properties::MetaProperties;
+use super::room::Room;
 use crate::error::Error;
 
 /// The marker of a clean stop.
@@ -62,6 +63,11 @@ impl LogDir {
     /// Whether it has failed.
     pub fn is_offline(&self) -> bool {
         self.failures.has_failed(self.at)
+    }
+
+    /// The room on its disk.
+    pub fn room(&self) -> &Room {
+        self.failures.room(self.at)
     }
 
     /// Takes the directory offline until the next start.

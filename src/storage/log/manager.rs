@@ -70,7 +70,7 @@ impl LogManager {
     /// if another process uses one, or all have failed; `Corrupt` for invalid properties; `Io` for a full disk or a
     /// lack of descriptors.
     pub fn open(files: Arc<dyn Files>, paths: &[PathBuf], limits: Limits) -> Result<Self, Error> {
-        let failures = Failures::new(paths);
+        let failures = Failures::new(paths, &files);
         let files: Arc<dyn Files> = Arc::new(WatchedFiles::new(files, failures.clone()));
         let mut dirs = Vec::with_capacity(paths.len());
         for (at, path) in paths.iter().enumerate() {
@@ -128,6 +128,11 @@ impl LogManager {
     /// Whether the log directory with this index exists, and has not failed.
     pub fn is_working(&self, log_dir: usize) -> bool {
         self.dirs.get(log_dir).is_some_and(|dir| !dir.is_offline())
+    }
+
+    /// Whether the log directory with this index takes no records for lack of room.
+    pub fn is_full(&self, log_dir: usize) -> bool {
+        self.dirs.get(log_dir).is_some_and(|dir| !dir.is_offline() && dir.room().is_full())
     }
 
     /// Has `told` called whenever a log directory fails, on the thread that notices.

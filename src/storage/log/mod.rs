@@ -19,8 +19,8 @@
 //!   partition.metadata               the topic's id
 //! ```
 //!
-//! The log directory above has four checkpoint files for all partitions ([`checkpoint`]), the lock, `meta.properties`
-//! and, after an orderly stop, `.kafka_cleanshutdown` ([`manager`]).
+//! The log directory above has four checkpoint files for all partitions ([`checkpoint`]), the lock, `meta.properties`,
+//! `.reserve` ([`room`]) and, after an orderly stop, `.kafka_cleanshutdown` ([`manager`]).
 //!
 //! # In which order to read
 //!
@@ -147,6 +147,9 @@ mod commit;
 
 // Room that is reserved for growing segments.
 mod reserve;
+
+// Full disks.
+pub mod room;
 
 // Closes the active segment and begins the next one.
 mod roll;

@@ -11,7 +11,7 @@ use std::time::UNIX_EPOCH;
 
 use rustix::fs::{FallocateFlags, FlockOperation};
 
-use super::{Entry, File, Files};
+use super::{Entry, File, Files, Volume};
 use crate::types::Millis;
 
 /// The most slices that one call of `pwritev` takes (`IOV_MAX`).
@@ -161,6 +161,15 @@ impl Files for Disk {
     fn set_modified(&self, path: &Path, time: Millis) -> io::Result<()> {
         let since = std::time::Duration::from_millis(u64::try_from(time).unwrap_or(0));
         fs::OpenOptions::new().write(true).open(path)?.set_modified(UNIX_EPOCH + since)
+    }
+
+    fn volume(&self, dir: &Path) -> Option<Volume> {
+        let volume = rustix::fs::statvfs(dir).ok().filter(|volume| volume.f_blocks > 0)?;
+        // File systems keep a part for the superuser.
+        let is_root = rustix::process::geteuid().is_root();
+        let free = if is_root { volume.f_bfree } else { volume.f_bavail };
+        let bytes = |blocks: u64| blocks.saturating_mul(volume.f_frsize);
+        Some(Volume { total: bytes(volume.f_blocks), free: bytes(free) })
     }
 
     fn is_disk(&self) -> bool {

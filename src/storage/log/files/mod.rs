@@ -36,6 +36,15 @@ pub struct Entry {
     pub is_dir: bool,
 }
 
+/// The size of a file system.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Volume {
+    /// All its bytes.
+    pub total: u64,
+    /// The bytes that this process may still use.
+    pub free: u64,
+}
+
 /// An open file. Reads and writes are at given positions, so many threads can share one handle.
 pub trait File: Send + Sync + fmt::Debug {
     /// Reads into `buffer` from `position`; fewer bytes than asked only at the end of the file.
@@ -110,6 +119,9 @@ pub trait Files: Send + Sync + fmt::Debug {
 
     /// Sets the time of a file's last change: the result of a compaction is as old as its source.
     fn set_modified(&self, path: &Path, time: Millis) -> io::Result<()>;
+
+    /// The file system with the directory `dir`; none if its size is unknown.
+    fn volume(&self, dir: &Path) -> Option<Volume>;
 
     /// Whether these are the system's files, which other programs see too.
     fn is_disk(&self) -> bool {

@@ -1,8 +1,8 @@
 //! Files that report a broken device: its log directory goes offline at once, as with Kafka's `LogDirFailureChannel`,
 //! whichever part of the node read or wrote.
 //!
-//! Only errors of the device count. A full disk, too many open files or a missing file concern the caller alone. This
-//! layer never repeats or withholds a call.
+//! Only errors of the device count. Too many open files or a missing file concern the caller alone. A full disk is
+//! reported to the directory's [`Room`], and records are refused while that is full. This layer never repeats a call.
 
 use std::fmt;
 use std::io::{self, IoSlice};
@@ -12,8 +12,9 @@ use std::sync::{Arc, OnceLock};
 
 use rustix::io::Errno;
 
-use super::{Entry, File, Files};
-use crate::error::is_shortage;
+use super::{Entry, File, Files, Volume};
+use crate::error::{is_disk_full, is_shortage};
+use crate::log::room::{Room, holds_records};
 use crate::types::Millis;
 
 /// Called when a directory has failed.
@@ -22,6 +23,7 @@ type Told = Box<dyn Fn() + Send + Sync>;
 /// The log directories, and whether each has failed. A failed one stays so until the next start.
 pub struct Failures {
     dirs: Vec<(PathBuf, AtomicBool)>,
+    rooms: Vec<Room>,
     told: OnceLock<Told>,
 }
 
@@ -66,9 +68,15 @@ fn is_of_device_in_sync(error: &io::Error) -> bool {
 
 impl Failures {
     /// The directories `dirs`, none of which has failed.
-    pub fn new(dirs: &[PathBuf]) -> Arc<Self> {
+    pub fn new(dirs: &[PathBuf], files: &Arc<dyn Files>) -> Arc<Self> {
+        let rooms = dirs.iter().map(|dir| Room::new(dir.clone(), files.clone())).collect();
         let dirs = dirs.iter().map(|dir| (dir.clone(), AtomicBool::new(false))).collect();
-        Arc::new(Self { dirs, told: OnceLock::new() })
+        Arc::new(Self { dirs, rooms, told: OnceLock::new() })
+    }
+
+    /// The room in the directory with the index `at`.
+    pub(in crate::log) fn room(&self, at: usize) -> &Room {
+        &self.rooms[at]
     }
 
     /// Whether the directory with the index `at` has failed.
@@ -107,10 +115,10 @@ impl Failures {
         result: io::Result<T>,
         is_of_device: fn(&io::Error) -> bool,
     ) -> io::Result<T> {
-        if let (Err(error), Some(at)) = (&result, at)
-            && is_of_device(error)
-        {
-            self.fail(at, error);
+        match (&result, at) {
+            (Err(error), Some(at)) if is_of_device(error) => self.fail(at, error),
+            (Err(error), Some(at)) if is_disk_full(error) => self.room(at).ran_out(0),
+            _ => {}
         }
         result
     }
@@ -143,7 +151,7 @@ impl WatchedFiles {
 
     fn watched(&self, path: &Path, file: Arc<dyn File>) -> Arc<dyn File> {
         let (holder, failures) = (self.failures.holder(path), self.failures.clone());
-        Arc::new(WatchedFile { file, holder, failures })
+        Arc::new(WatchedFile { file, holder, holds_records: holds_records(path), failures })
     }
 }
 
@@ -199,6 +207,10 @@ impl Files for WatchedFiles {
         self.call(path, |files| files.set_modified(path, time))
     }
 
+    fn volume(&self, dir: &Path) -> Option<Volume> {
+        self.files.volume(dir)
+    }
+
     fn is_disk(&self) -> bool {
         self.files.is_disk()
     }
@@ -216,6 +228,7 @@ impl Files for WatchedFiles {
 struct WatchedFile {
     file: Arc<dyn File>,
     holder: Option<usize>,
+    holds_records: bool,
     failures: Arc<Failures>,
 }
 
@@ -231,7 +244,19 @@ impl File for WatchedFile {
     }
 
     fn pwritev(&self, slices: &mut [IoSlice<'_>], position: u64) -> io::Result<()> {
-        self.heed(self.file.pwritev(slices, position))
+        let Some(room) = self.holder.map(|at| self.failures.room(at)) else {
+            return self.file.pwritev(slices, position);
+        };
+        let bytes: u64 = slices.iter().map(|slice| slice.len() as u64).sum();
+        // Any write may find that there is room again.
+        if room.is_full() && self.holds_records && position + bytes > self.len()? {
+            return Err(Errno::NOSPC.into());
+        }
+        let written = self.file.pwritev(slices, position);
+        if written.as_ref().is_err_and(is_disk_full) {
+            room.ran_out(bytes);
+        }
+        self.heed(written)
     }
 
     fn fdatasync(&self) -> io::Result<()> {
@@ -239,7 +264,12 @@ impl File for WatchedFile {
     }
 
     fn allocate(&self, position: u64, len: u64) -> io::Result<()> {
-        self.heed(self.file.allocate(position, len))
+        let is_full = self.holder.is_some_and(|at| self.failures.room(at).is_full());
+        match if is_full { Err(Errno::NOSPC.into()) } else { self.file.allocate(position, len) } {
+            // Much room may be left, though not that much.
+            Err(error) if is_disk_full(&error) => Err(error),
+            result => self.heed(result),
+        }
     }
 
     fn truncate(&self, len: u64) -> io::Result<()> {
@@ -266,7 +296,7 @@ mod tests {
     fn only_the_device_takes_its_directory_offline_and_whoever_it_is_that_finds_out() {
         let memory = MemoryFiles::new();
         let dirs = [PathBuf::from("/one"), PathBuf::from("/one/more")];
-        let failures = Failures::new(&dirs);
+        let failures = Failures::new(&dirs, &(Arc::new(memory.clone()) as Arc<dyn Files>));
         let told = Arc::new(AtomicUsize::new(0));
         let count = told.clone();
         failures.on_failure(move || {
@@ -296,7 +326,10 @@ mod tests {
     /// Whether a directory fails when `call` fails with `errno` in it.
     fn fails(call: Call, errno: Errno) -> bool {
         let (memory, dir) = (MemoryFiles::new(), PathBuf::from("/one"));
-        let failures = Failures::new(std::slice::from_ref(&dir));
+        let failures = Failures::new(
+            std::slice::from_ref(&dir),
+            &(Arc::new(memory.clone()) as Arc<dyn Files>),
+        );
         let files = WatchedFiles::new(Arc::new(memory.clone()), failures.clone());
         files.create_dir(&dir).unwrap();
         let file = files.create(&dir.join("file")).unwrap();

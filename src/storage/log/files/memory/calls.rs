@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::names::{Name, Renaming, sync};
 use super::{Call, Dirty, MemoryFile, MemoryFiles, Node, gone, write_into};
-use crate::log::files::{Entry, File, Files};
+use crate::log::files::{Entry, File, Files, Volume};
 use crate::types::Millis;
 
 impl File for MemoryFile {
@@ -235,6 +235,11 @@ impl Files for MemoryFiles {
             node.modified = time;
         }
         Ok(())
+    }
+
+    fn volume(&self, _: &Path) -> Option<Volume> {
+        let total = self.0.lock().capacity?;
+        Some(Volume { total, free: total.saturating_sub(self.used()) })
     }
 
     fn lock(&self, path: &Path) -> io::Result<Option<Arc<dyn File>>> {
