@@ -23,6 +23,7 @@ pub mod offsets;
 pub mod partitioner;
 pub mod pool;
 mod security;
+pub mod troubles;
 // Some are for tests alone.
 #[cfg_attr(not(test), allow(dead_code))]
 pub mod requests;

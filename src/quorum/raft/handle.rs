@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use std::time::Duration;
@@ -59,6 +59,8 @@ pub(super) struct Shared {
     pub(super) known_voters: ArcSwapOption<VoterSet>,
     /// The role's name.
     pub(super) role: ArcSwap<&'static str>,
+    /// Whether this node leads, or the leader answers it.
+    hears_leader: AtomicBool,
     /// The listener of other controllers that this node connects to.
     pub(super) listener: OnceLock<String>,
     /// The addresses of nodes, as other nodes have named them.
@@ -94,6 +96,7 @@ impl Default for Quorum {
             voters: ArcSwap::from_pointee(VoterSet::default()),
             known_voters: ArcSwapOption::empty(),
             role: ArcSwap::from_pointee("unattached"),
+            hears_leader: AtomicBool::new(false),
             listener: OnceLock::new(),
             addresses: Mutex::default(),
             high_watermark: AtomicI64::new(-1),
@@ -257,6 +260,11 @@ impl Quorum {
         **self.0.leader.load()
     }
 
+    /// Whether this node leads, or the leader answers it. A node that is left alone may still name the last leader.
+    pub fn hears_leader(&self) -> bool {
+        self.0.hears_leader.load(Ordering::Acquire)
+    }
+
     /// The voters and their addresses, as this node knows.
     pub fn voters(&self) -> Arc<VoterSet> {
         self.0.voters.load_full()
@@ -310,6 +318,8 @@ impl Quorum {
             _ => (-1, None),
         };
         self.0.epoch_start.store(epoch_start, Ordering::Release);
+        let is_heard = machine.role().known_leader().is_some_and(|leader| leader.is_live);
+        self.0.hears_leader.store(leading.is_some() || is_heard, Ordering::Release);
         self.metrics().set_leading(leading);
         let role = machine.role().name();
         if self.role() != role {

@@ -41,7 +41,8 @@ impl<M: Machine> Shard<M> {
     pub(super) fn load(&mut self, first: Work<M>, since: Arc<Image>, ctx: &mut Context<Self>) {
         let limit = ctx.run_later(LOAD_WAIT, |shard, _| shard.end_load_wait());
         self.life = Life::Loading { waiting: vec![first], limit: Some(limit) };
-        self.standing = Some(self.spec.metrics.count_shard(ShardState::Loading));
+        // After a failure it counts as failed until a load succeeds.
+        self.standing.get_or_insert_with(|| self.spec.metrics.count_shard(ShardState::Loading));
         let spec = self.spec.clone();
         let began = spec.clock.monotonic();
         let loading = async move {

@@ -2,14 +2,16 @@
 //! directories.
 //!
 //! A replica that is being moved is listed twice: in its current directory, and with `is_future_key` in the new one,
-//! with the number of missing records. KAFKA_STORAGE_ERROR: the directory is offline.
+//! with the number of missing records. KAFKA_STORAGE_ERROR: the directory is offline. A full directory has no
+//! usable bytes, whatever is left of its reserve.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::context::Call;
-use super::permissions;
+use super::{permissions, troubles};
+use crate::client::troubles::attach;
 use crate::error::ErrorCode;
 use crate::log::log_dir::LogDir;
 use crate::log::manager::LogManager;
@@ -45,6 +47,10 @@ pub(crate) async fn handle(call: Call, request: DescribeLogDirsRequest) -> Descr
         let mut result = describe(logs, dir, wanted, &coming).await;
         result.is_cordoned = can_cordon && !dir.is_offline() && config.is_cordoned(dir.path());
         response.results.push(result);
+    }
+    // Earlier versions have no tagged fields.
+    if call.version >= 2 {
+        attach(&mut response.unknown_tags, &troubles::beside_log_dirs(&call.context));
     }
     response
 }
@@ -103,7 +109,8 @@ async fn describe(
         partitions.sort_unstable_by_key(|partition| partition.partition_index);
         DescribeLogDirsTopic { name, partitions, ..Default::default() }
     };
-    let (total_bytes, usable_bytes) = volume(dir);
+    let (total_bytes, free_bytes) = volume(dir);
+    let usable_bytes = if dir.room().look_whether_full() { 0 } else { free_bytes };
     let topics = topics.into_iter().map(topic).collect();
     DescribeLogDirsResult { log_dir, topics, total_bytes, usable_bytes, ..Default::default() }
 }

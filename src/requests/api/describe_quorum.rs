@@ -6,7 +6,8 @@
 //! NOT_LEADER_OR_FOLLOWER, after which the client asks the next. UNKNOWN_TOPIC_OR_PARTITION: any other partition.
 
 use super::context::{Call, ListenerKind};
-use super::{forward, permissions};
+use super::{forward, permissions, troubles};
+use crate::client::troubles::attach;
 use crate::controller::handle::ControllerHandle;
 use crate::error::ErrorCode;
 use crate::raft::handle::Description;
@@ -29,7 +30,7 @@ pub(crate) async fn handle(call: Call, request: DescribeQuorumRequest) -> Descri
         return refuse_each(&request, ErrorCode::UnknownTopicOrPartition);
     }
     let local = async |_: &ControllerHandle| match call.context.quorum.describe().await {
-        Ok(description) => Ok(describe(&description, call.version)),
+        Ok(description) => Ok(describe(&description, &call)),
         // The quorum has just elected another leader.
         Err(ErrorCode::NotLeaderOrFollower) if call.session.kind == ListenerKind::Broker => {
             Err(ErrorCode::NotController)
@@ -85,9 +86,10 @@ fn state(&(key, progress): &(ReplicaKey, Progress), version: i16) -> ReplicaStat
     }
 }
 
-fn describe(description: &Description, version: i16) -> DescribeQuorumResponse {
+fn describe(description: &Description, call: &Call) -> DescribeQuorumResponse {
+    let version = call.version;
     let states = |of: &[(ReplicaKey, Progress)]| of.iter().map(|one| state(one, version)).collect();
-    let partition = PartitionDataResponse {
+    let mut partition = PartitionDataResponse {
         leader_id: description.leader.leader_id.unwrap_or(NONE),
         leader_epoch: description.leader.epoch,
         high_watermark: description.high_watermark,
@@ -95,6 +97,10 @@ fn describe(description: &Description, version: i16) -> DescribeQuorumResponse {
         observers: states(&description.replicas.observers),
         ..Default::default()
     };
+    // Tools ask a broker for its own.
+    if !call.context.config.load().is_broker() {
+        attach(&mut partition.unknown_tags, &troubles::all(&call.context));
+    }
     let listeners = |voter: &crate::raft::voters::Voter| {
         let listener = |endpoint: &crate::raft::voters::Endpoint| Listener {
             name: endpoint.name.clone(),

@@ -50,6 +50,7 @@ pub mod authorize;
 pub mod context;
 pub mod measured;
 pub mod table;
+pub mod troubles;
 
 mod add_offsets_to_txn;
 mod add_partitions_to_txn;

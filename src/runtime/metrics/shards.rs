@@ -73,6 +73,11 @@ impl ShardMetrics {
         })
     }
 
+    /// The number of shards whose last load has failed.
+    pub fn failed(&self) -> usize {
+        self.by_state[2].load(Ordering::Relaxed)
+    }
+
     /// Counts a waiting request until the result is dropped.
     pub fn queue(self: &Arc<Self>) -> Counted {
         self.count(|metrics| &metrics.queued)

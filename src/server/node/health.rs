@@ -2,7 +2,8 @@
 //! should.
 //!
 //! Each is a list of causes, and all is well if it is empty. The first question is for those that restart a node which
-//! hangs, the second for those that send clients to it, or restart one node after the other. Changes nothing.
+//! hangs, the second for those that send clients to it, or restart one node after the other. So a full disk
+//! is a cause for the second alone: a restart would not make room.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +13,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use super::parts::NodeParts;
+use crate::api::troubles;
 use crate::broker::lifecycle::State;
 use crate::metadata::Image;
 use crate::net::metrics_actor::Checks;
@@ -50,24 +52,30 @@ pub(super) async fn stuck(threads: Arc<[ArbiterHandle]>) -> Vec<String> {
 }
 
 /// The reasons why the node should not get clients, or why no other node should be stopped.
+///
+/// Replicas that are missing on other nodes are no reason: those nodes say so. If this one got no connections, they could
+/// not catch up.
 pub(super) fn unready(parts: &NodeParts) -> Vec<String> {
-    if !parts.config.is_broker() {
-        let leader = parts.quorum.leader_and_epoch().leader_id;
-        return leader
-            .is_none()
-            .then(|| "no active controller is known".to_owned())
-            .into_iter()
-            .collect();
+    let mut causes = Vec::new();
+    if parts.config.is_broker() {
+        let (node_id, image) = (parts.config.node_id(), parts.image.load());
+        let state = parts.standing.borrow().0;
+        causes.extend(match state {
+            State::PendingControlledShutdown | State::ShuttingDown => {
+                return vec!["the broker stops".to_owned()];
+            }
+            State::NotRunning | State::Starting => {
+                Some("the broker registers, or reads the metadata".to_owned())
+            }
+            State::Running if image.cluster.is_alive(node_id) => lagging(&image, node_id),
+            State::Running | State::Recovery => Some("the broker is fenced".to_owned()),
+        });
     }
-    let (node_id, image) = (parts.config.node_id(), parts.image.load());
-    let cause = match parts.standing.borrow().0 {
-        State::NotRunning | State::Starting => "the broker registers, or reads the metadata",
-        State::PendingControlledShutdown | State::ShuttingDown => "the broker stops",
-        State::Recovery => "the broker is fenced",
-        State::Running if !image.cluster.is_alive(node_id) => "the broker is fenced",
-        State::Running => return lagging(&image, node_id).into_iter().collect(),
-    };
-    vec![cause.to_owned()]
+    if !parts.quorum.hears_leader() {
+        causes.push("no active controller is known".to_owned());
+    }
+    causes.extend(troubles::all(&parts.context));
+    causes
 }
 
 /// The replicas of a node that are not in sync. Those that a reassignment is adding do not count.

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::fault::{Fault, check};
 use super::service::Node;
-use crate::client::Cluster;
+use crate::client::{Cluster, troubles};
 use crate::security::vocabulary::Operation;
 use crate::types::{METADATA_TOPIC, NodeId};
 use crate::wire::codec::Wire;
@@ -81,6 +81,12 @@ pub(super) async fn disks(cluster: &mut Cluster) -> Result<Value, Fault> {
         Some(fault) if topics.is_empty() => Err(fault),
         _ => Ok(json!({"brokers": brokers, "topics": topics})),
     }
+}
+
+/// The things that keep brokers from serving.
+pub(super) async fn troubles(cluster: &mut Cluster) -> Result<Value, Fault> {
+    let found = troubles::of_brokers(cluster, Vec::new()).await?;
+    Ok(found.iter().map(|one| json!({"broker": one.node, "text": one.text})).collect())
 }
 
 fn dir(dir: &DescribeLogDirsResult) -> Value {

@@ -6,15 +6,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::super::directories;
+use super::super::health::{stuck, unready};
 use super::super::parts::{Environment, NodeParts};
 use super::harness::{Node, config, format};
 use super::requests::*;
 use crate::client::Connection;
+use crate::client::troubles;
 use crate::error::ErrorCode;
 use crate::log::Log;
 use crate::log::files::Files;
 use crate::log::files::memory::{Call, MemoryFiles};
+use crate::testing::until;
 use crate::types::TopicPartition;
+use crate::wire::messages::delete_records::{
+    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
+};
+use crate::wire::messages::delete_topics::DeleteTopicsRequest;
+use crate::wire::messages::describe_log_dirs::DescribeLogDirsRequest;
 use crate::wire::messages::find_coordinator::FindCoordinatorRequest;
 
 async fn try_append(connection: &Connection, topic: &str, value: &str) -> ErrorCode {
@@ -81,6 +89,58 @@ fn a_full_disk_refuses_writes_until_there_is_room() {
         let restarts = node.tree().child("quorum").map(|quorum| quorum.restarts);
         assert_eq!(restarts, Some(0));
         node.stop().await;
+    });
+}
+
+#[test]
+fn a_full_disk_is_named_and_deletions_free_its_room_at_once() {
+    run(async {
+        let (config, files) = (config(&[]), MemoryFiles::new());
+        format(&config, &files);
+        files.set_capacity(Some(1 << 20));
+        let environment = Environment { files: Arc::new(files.clone()), ..Environment::default() };
+        let node = Node::start(config, environment).await;
+        let client = node.connect("client").await;
+        client.send(&create("topic", 1, &[]), CREATE).await.expect("answered");
+        until_appended(&client, 0, "first").await;
+        while append_to(&client, 0, &"x".repeat(50_000)).await == ErrorCode::None {}
+        assert_eq!(append_to(&client, 0, "small").await, ErrorCode::KafkaStorageError);
+        assert_eq!(unready(&node.parts), ["the directory /data has no room"]);
+        assert_eq!(stuck(node.parts.threads.clone()).await, [""; 0]);
+        let described = client.send(&DescribeLogDirsRequest::default(), 4).await.expect("answered");
+        assert_eq!(described.results[0].usable_bytes, 0);
+
+        let partitions = vec![DeleteRecordsPartition { offset: -1, ..Default::default() }];
+        let topic =
+            DeleteRecordsTopic { name: "topic".to_owned(), partitions, ..Default::default() };
+        let request = DeleteRecordsRequest { topics: vec![topic], ..Default::default() };
+        client.send(&request, 2).await.expect("answered");
+        let has_segment = || files.len(Path::new("/data/topic-0/00000000000000000000.log")).is_ok();
+        until(|| !has_segment()).await;
+
+        let topic_names = vec!["topic".to_owned()];
+        let request = DeleteTopicsRequest { topic_names, timeout_ms: 60_000, ..Default::default() };
+        assert_eq!(client.send(&request, 5).await.expect("answered").responses[0].error_code, 0);
+        let entries = || files.list(Path::new("/data")).expect("it is there");
+        let gone = until(|| entries().iter().all(|entry| !entry.name.starts_with("topic")));
+        // Sooner than `file.delete.delay.ms`. Files in memory keep their room when they are removed.
+        tokio::time::timeout(Duration::from_secs(50), gone).await.expect("it is removed at once");
+        files.set_capacity(None);
+        assert_eq!(unready(&node.parts), [""; 0]);
+        node.stop().await;
+    });
+}
+
+#[test]
+fn a_single_replica_whose_log_has_failed_is_reported_to_tools() {
+    run(async {
+        let (node, _, client) = start().await;
+        node.parts.table.take_offline(|_| true);
+        let expected = "the logs of 1 partitions that it leads are offline: topic-0";
+        assert_eq!(unready(&node.parts), [expected]);
+        let described = client.send(&DescribeLogDirsRequest::default(), 4).await.expect("answered");
+        assert_eq!(troubles::reported(1, &described.unknown_tags)[0].text, expected);
+        node.try_stop().await;
     });
 }
 
@@ -235,6 +295,7 @@ fn a_broken_device_takes_its_directory_offline_at_once_and_no_other() {
         assert!(node.parts.table.find(&other).is_some_and(|replica| replica.is_offline()));
         assert_eq!(append_to(&client, in_more[1], "lost").await, ErrorCode::KafkaStorageError);
         assert!(node.parts.logs.dirs()[1].is_offline() && !node.parts.logs.dirs()[0].is_offline());
+        assert!(unready(&node.parts).contains(&troubles::has_failed("/more")));
         let well = (0..4).find(|at| dirs[*at as usize] == 0).expect("there is one");
         assert_eq!(append_to(&client, well, "second").await, ErrorCode::None);
         // The controller hears of it, and nobody leads what was there.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::super::format::Request as Format;
+use super::super::health::unready;
 use super::super::parts::Environment;
 use super::harness::{Node, session};
 use super::requests::{CREATE, create};
@@ -15,6 +16,7 @@ use crate::error::ErrorCode;
 use crate::log::files::memory::MemoryFiles;
 use crate::metadata::configs::ResourceType;
 use crate::security::vocabulary::{self, Operation};
+use crate::testing::until;
 use crate::types::{METADATA_TOPIC, Uuid};
 use crate::wire::messages::alter_configs::{self, AlterConfigsRequest};
 use crate::wire::messages::describe_cluster::DescribeClusterRequest;
@@ -104,6 +106,18 @@ fn a_broker_passes_on_what_the_controller_must_answer() {
         nobody_waits_for_the_metadata_log(&broker).await;
         broker.stop().await;
         controller.stop().await;
+    });
+}
+
+#[test]
+fn a_broker_without_a_controller_is_not_ready() {
+    actix_rt::System::new().block_on(async {
+        let (controller, broker) = controller(&[]).await;
+        let broker = broker().await;
+        until(|| unready(&broker.parts).is_empty() && unready(&controller.parts).is_empty()).await;
+        controller.stop().await;
+        until(|| unready(&broker.parts) == ["no active controller is known"]).await;
+        broker.abandon().await;
     });
 }
 

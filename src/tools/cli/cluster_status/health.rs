@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 
 use serde_json::{Value, json};
 
+use crate::client::troubles::{Kind, Trouble};
 use crate::types::{Millis, NodeId, PartitionId, host_port};
 use crate::wire::messages::describe_cluster::DescribeClusterBroker;
 use crate::wire::messages::describe_quorum::{PartitionDataResponse, ReplicaState};
@@ -28,6 +29,10 @@ pub(in crate::cli) struct Seen {
     pub(in crate::cli) min_isr: BTreeMap<String, usize>,
     /// The replicas that reassignments add. They are not expected to be in sync yet.
     pub(in crate::cli) adding: BTreeMap<(String, PartitionId), Vec<NodeId>>,
+    /// The troubles of the nodes, if they were asked.
+    pub(in crate::cli) troubles: Vec<Trouble>,
+    /// The controllers and serving brokers that have not caught up with the metadata while the tool waited.
+    pub(in crate::cli) stale: BTreeSet<NodeId>,
 }
 
 /// How well a cluster or a part of it is. Its number is the exit code.
@@ -87,12 +92,47 @@ impl Seen {
         if self.quorum.is_none() || findings.iter().any(|found| found.lack != Lack::Replicas) {
             return Level::Failing;
         }
-        let voters_are_well = self.silent_voters().is_empty();
+        let level_of = |trouble: &Trouble| match trouble.kind {
+            Kind::Full(_) | Kind::Reported => Level::Failing,
+            Kind::Offline => Level::Degraded,
+            Kind::Unanswered => Level::Well,
+        };
+        let by_troubles = self.troubles.iter().map(level_of).max().unwrap_or(Level::Well);
+        let voters_are_well = self.silent_voters().is_empty() && self.stale.is_empty();
         let brokers_are_well = self.brokers.iter().all(|broker| !broker.is_fenced);
         match findings.is_empty() && voters_are_well && brokers_are_well {
-            true => Level::Well,
-            false => Level::Degraded,
+            true => by_troubles,
+            false => by_troubles.max(Level::Degraded),
         }
+    }
+
+    /// The time of the quorum's description, by the active controller's clock.
+    pub(super) fn controller_time(&self) -> Option<Millis> {
+        Some(self.leader()?.last_fetch_timestamp)
+    }
+
+    /// The controllers and serving brokers that have not had all metadata at any time from `since` on.
+    pub(super) fn not_caught_up(&self, since: Millis) -> BTreeSet<NodeId> {
+        let Some(quorum) = &self.quorum else { return BTreeSet::new() };
+        let has_caught_up = |id: NodeId| {
+            let mut all = quorum.current_voters.iter().chain(&quorum.observers);
+            id == quorum.leader_id
+                || all.any(|one| one.replica_id == id && one.last_caught_up_timestamp >= since)
+        };
+        let serving = self.brokers.iter().filter(|one| !one.is_fenced).map(|one| one.broker_id);
+        let voters = quorum.current_voters.iter().map(|voter| voter.replica_id);
+        voters.chain(serving).filter(|id| !has_caught_up(*id)).collect()
+    }
+
+    /// A line for each thing that is wrong with a node, by the ids of the nodes.
+    fn node_lines(&self) -> Vec<(NodeId, &str)> {
+        let silent = self.silent_voters();
+        let stale =
+            self.stale.difference(&silent).map(|id| (*id, "does not keep up with the metadata"));
+        let mut lines: Vec<_> = stale.collect();
+        lines.extend(self.troubles.iter().map(|trouble| (trouble.node, trouble.text.as_str())));
+        lines.sort_by_key(|(id, _)| *id);
+        lines
     }
 
     /// How long the active controller has heard nothing of a node; none if it does not know.
@@ -191,6 +231,9 @@ impl Seen {
         self.describe_controllers(&mut text);
         self.describe_brokers(&mut text);
         self.describe_partitions(&mut text);
+        for (id, line) in self.node_lines() {
+            let _ = writeln!(text, "node {id:<8} {line}");
+        }
         text
     }
 
@@ -275,12 +318,14 @@ impl Seen {
                 "why": found.why,
             })
         };
+        let trouble = |(id, line): &(NodeId, &str)| json!({"node": id, "why": line});
         json!({
             "cluster": self.cluster_id,
             "state": self.level().name(),
             "quorum": quorum,
             "brokers": self.brokers.iter().map(broker).collect::<Vec<_>>(),
             "partitions": self.topics.iter().map(|topic| topic.partitions.len()).sum::<usize>(),
+            "troubles": self.node_lines().iter().map(trouble).collect::<Vec<_>>(),
             "findings": self.findings().iter().map(finding).collect::<Vec<_>>(),
         })
     }
@@ -384,6 +429,37 @@ mod tests {
             seen.topics[0].partitions[0].isr_nodes = vec![1];
         };
         assert_eq!(after(single, "t-0"), (Level::Well, String::new()));
+    }
+
+    #[test]
+    fn troubles_of_nodes_are_named() {
+        let levels = [
+            (Kind::Full(false), Level::Failing),
+            (Kind::Reported, Level::Failing),
+            (Kind::Offline, Level::Degraded),
+            (Kind::Unanswered, Level::Well),
+        ];
+        for (kind, level) in levels {
+            let trouble = Trouble { node: 2, kind, text: "a trouble".to_owned() };
+            let found = after(|seen| seen.troubles.push(trouble), "trouble");
+            assert_eq!(found, (level, "node 2        a trouble".to_owned()));
+        }
+    }
+
+    #[test]
+    fn a_node_that_has_just_died_does_not_catch_up() {
+        let died = |seen: &mut Seen| {
+            let since = seen.controller_time().expect("there is a leader");
+            let voters = &mut seen.quorum.as_mut().expect("it is there").current_voters;
+            voters[1].last_caught_up_timestamp = since + 300;
+            voters[2].last_caught_up_timestamp = since - 300;
+            seen.stale = seen.not_caught_up(since);
+        };
+        let (level, line) = after(died, "node");
+        assert_eq!(
+            (level, &*line),
+            (Level::Degraded, "node 3        does not keep up with the metadata")
+        );
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! `vltava cluster status`: whether a cluster is well, for people and for scripts. Asks any broker; `health` judges.
+//! `vltava cluster status`: whether a cluster is well, for people and for scripts. Asks the brokers; `health` judges.
 
 mod health;
 
@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::argparse::{Parsed, Program, Stop};
 use super::{complain, metadata_quorum, say, tool};
+use crate::client::troubles;
 use crate::client::{ClientError, Cluster};
 use crate::wire::messages::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
 use crate::wire::messages::describe_quorum::PartitionDataResponse;
@@ -29,6 +30,10 @@ const WATCH_PAUSE: Duration = Duration::from_secs(2);
 const BROKER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The time that the active controller has to answer a broker.
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time that running nodes have to catch up with the active controller. They fetch at least twice a second.
+const CATCH_UP_MAX: Duration = Duration::from_secs(3);
+/// The pause between two looks whether they have.
+const CATCH_UP_PAUSE: Duration = Duration::from_millis(100);
 /// The number of topics in DescribeConfigs.
 const TOPIC: i8 = 2;
 
@@ -66,7 +71,7 @@ async fn watch(parsed: &Parsed) -> i32 {
 }
 
 async fn report(cluster: &mut Cluster, json: bool, clears: bool) -> i32 {
-    let looked = tokio::time::timeout(BROKER_TIMEOUT * 2, look(cluster)).await;
+    let looked = tokio::time::timeout(BROKER_TIMEOUT * 3, examine(cluster)).await;
     let late = || ClientError::Timeout("the brokers do not answer in time".to_owned());
     match looked.unwrap_or_else(|_| Err(late())) {
         Ok(seen) => {
@@ -85,7 +90,35 @@ async fn report(cluster: &mut Cluster, json: bool, clears: bool) -> i32 {
     }
 }
 
-/// Asks for everything that the report needs.
+/// Asks for everything that the report needs, and makes sure that each node works now.
+pub(super) async fn examine(cluster: &mut Cluster) -> Result<Seen, ClientError> {
+    // First: later answers may wait behind one of the active controller.
+    let troubles = troubles::of_brokers(cluster, Vec::new()).await?;
+    let mut seen = Seen { troubles, ..look(cluster).await? };
+    if let Some(quorum) = &seen.quorum {
+        seen.troubles.extend(troubles::reported(quorum.leader_id, &quorum.unknown_tags));
+    }
+    await_catching_up(cluster, &mut seen).await;
+    Ok(seen)
+}
+
+/// Finds the nodes that do not catch up with the metadata from now on. For some seconds after its death a node looks like
+/// any other, and so does one whose disk takes no more metadata.
+async fn await_catching_up(cluster: &mut Cluster, seen: &mut Seen) {
+    let Some(since) = seen.controller_time() else { return };
+    let end = tokio::time::Instant::now() + CATCH_UP_MAX;
+    loop {
+        seen.stale = seen.not_caught_up(since);
+        let are_known = seen.stale.is_subset(&seen.silent_voters());
+        if are_known || tokio::time::Instant::now() >= end {
+            return;
+        }
+        tokio::time::sleep(CATCH_UP_PAUSE).await;
+        seen.quorum = quorum(cluster).await;
+    }
+}
+
+/// Asks for the metadata of the cluster.
 pub(super) async fn look(cluster: &mut Cluster) -> Result<Seen, ClientError> {
     let described = cluster.describe(false, true).await?;
     let mut seen = Seen {

@@ -21,7 +21,7 @@ const LOOKS: u32 = 3;
 pub(super) async fn await_well(cluster: &mut Cluster, patience: Duration) -> Result<Seen, String> {
     let end = Instant::now() + patience;
     loop {
-        let why = match cluster_status::look(cluster).await {
+        let why = match cluster_status::examine(cluster).await {
             Ok(seen) if seen.level() == Level::Well => return Ok(seen),
             Ok(seen) => seen.text(),
             Err(error) => error.to_string(),
@@ -112,7 +112,7 @@ async fn await_back(cluster: &mut Cluster, id: NodeId, end: Instant) -> Result<(
     let (began, mut surprises) = (Instant::now(), 0);
     loop {
         let since = began.elapsed();
-        let (others, why) = match cluster_status::look(cluster).await {
+        let (others, why) = match cluster_status::examine(cluster).await {
             Ok(seen) if seen.level() == Level::Well && is_there(&seen, id, since) => return Ok(()),
             Ok(seen) => (lost(&seen, id), seen.text()),
             Err(error) => (None, error.to_string()),

@@ -6,6 +6,8 @@ use serde_json::{Value, json};
 
 /// The most lines of evidence that the text has for one cause.
 const EVIDENCE_MAX: usize = 10;
+/// The most partitions in one line of evidence.
+const NAMED_MAX: usize = 50;
 
 /// See the module. Without causes nothing is wrong.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -34,10 +36,31 @@ impl Cause {
         self
     }
 
+    /// Adds a line. Lines of the form `PARTITIONS: FACT` with the same fact become one.
+    fn add_evidence(&mut self, line: String) {
+        let Some((place, fact)) = about_partitions(&line) else { return self.evidence.push(line) };
+        let joined = self.evidence.iter().enumerate().find_map(|(at, known)| {
+            let (places, _) = about_partitions(known).filter(|(_, known)| *known == fact)?;
+            Some((at, format!("{places}, {place}: {fact}")))
+        });
+        match joined {
+            Some((at, joined)) => self.evidence[at] = joined,
+            None => self.evidence.push(line),
+        }
+    }
+
     pub(crate) fn next(mut self, step: impl Into<String>) -> Self {
         self.next.push(step.into());
         self
     }
+}
+
+/// The partitions and the fact of a line of evidence about partitions, unless it names [`NAMED_MAX`] of them already.
+fn about_partitions(line: &str) -> Option<(&str, &str)> {
+    let (places, fact) = line.split_once(": ")?;
+    let (_, number) = places.rsplit_once('-')?;
+    let has_room = places.matches(", ").count() + 1 < NAMED_MAX;
+    (has_room && number.parse::<u32>().is_ok()).then_some((places, fact))
 }
 
 impl Answer {
@@ -49,7 +72,7 @@ impl Answer {
     pub(crate) fn because(mut self, cause: Cause) -> Self {
         match self.causes.iter_mut().find(|known| known.what == cause.what) {
             Some(known) => {
-                known.evidence.extend(cause.evidence);
+                cause.evidence.into_iter().for_each(|line| known.add_evidence(line));
                 let new = cause.next.into_iter().filter(|step| !known.next.contains(step));
                 let new: Vec<_> = new.collect();
                 known.next.extend(new);

@@ -199,7 +199,11 @@ mod tests {
         };
         let answer = explain("t", 3, &[facts(0), facts(2)]);
         assert_eq!(answer.state, "2 of 3 partitions of t lack replicas in sync");
-        assert_eq!((answer.causes.len(), answer.causes[0].evidence.len()), (1, 2));
+        let expected = "t-0, t-2: the controller has fenced broker 2, or never heard of it";
+        assert_eq!(
+            (answer.causes.len(), &answer.causes[0].evidence),
+            (1, &vec![expected.to_owned()])
+        );
         assert!(explain("t", 3, &[]).causes.is_empty());
     }
 }

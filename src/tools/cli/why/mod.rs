@@ -9,6 +9,7 @@ mod isr;
 mod lag;
 mod leader;
 mod lso;
+mod trouble;
 
 use std::time::Duration;
 

@@ -7,15 +7,16 @@ import { count, number } from "./format.js";
 import * as samples from "./samples.js";
 
 /** What is wrong, as sentences with links. */
-function problems(cluster, topics) {
-  const found = [];
+function problems(cluster, topics, troubles) {
+  const found = troubles.map(({ broker, text }) => ["bad", link(`Broker ${broker}`, "brokers", broker), `: ${text}.`]);
   const fenced = cluster.brokers.filter((broker) => broker.fenced);
   for (const broker of fenced) found.push(["bad", link(`Broker ${broker.id}`, "brokers", broker.id), " does not serve."]);
   const voters = cluster.quorum.currentVoters ?? [];
   const silent = voters.filter((voter) => voter.lastFetchTimestamp > 0
     && voter.replicaId !== cluster.quorum.leaderId && Date.now() - voter.lastFetchTimestamp > 10_000);
   for (const voter of silent) found.push(["bad", `Controller ${voter.replicaId} is silent.`]);
-  if (cluster.quorum.leaderId === -1) found.push(["bad", "The controllers have no leader."]);
+  const isUnanswered = cluster.quorum.error && cluster.quorum.error !== "CLUSTER_AUTHORIZATION_FAILED";
+  if (cluster.quorum.leaderId === -1 || isUnanswered) found.push(["bad", "The controllers have no leader."]);
   for (const topic of topics.filter((topic) => topic.leaderless > 0)) {
     found.push(["bad", link(topic.name, "topics", topic.name), ` has ${count(topic.leaderless, "partition")} without a leader.`]);
   }
@@ -33,14 +34,14 @@ function health(found) {
 }
 
 async function summary() {
-  const [cluster, { topics }, groups] = await Promise.all([
-    call("cluster"), call("topics"), call("groups").catch(() => null)]);
+  const [cluster, { topics }, groups, troubles] = await Promise.all([
+    call("cluster"), call("topics"), call("groups").catch(() => null), call("troubles").catch(() => [])]);
   const visible = topics.filter((topic) => !topic.internal);
   const partitions = topics.reduce((sum, topic) => sum + topic.partitions, 0);
   const card = (value, title) => h("div", { class: "card" }, h("strong", {}, typeof value === "string" ? value : number(value)), h("span", {}, title));
   const [serving, all] = [cluster.brokers.filter((broker) => !broker.fenced).length, cluster.brokers.length];
   return [
-    panel("Health", health(problems(cluster, topics))),
+    panel("Health", health(problems(cluster, topics, troubles))),
     h("div", { class: "cards" },
       card(serving < all ? `${serving} of ${all}` : all, "brokers"), card(visible.length, "topics"),
       card(partitions, "partitions"), card(groups?.groups.length, "groups")),

@@ -8,14 +8,16 @@ use crate::cli::brokers::layout::{Layout, Partition};
 use crate::cli::cluster_status::{self, Seen};
 use crate::cli::command::Failure;
 use crate::cli::settings;
-use crate::cli::why::answer::Answer;
+use crate::cli::why::answer::{Answer, Cause};
 use crate::cli::why::isr::{self, Missing};
 use crate::cli::why::leader::{self, Replica};
+use crate::cli::why::trouble;
 use crate::client::offsets::LATEST;
-use crate::client::{ClientError, Cluster};
+use crate::client::{ClientError, Cluster, troubles};
 use crate::clock::Clock;
 use crate::types::{Millis, NodeId, Offset, TopicPartition, by_topic};
 use crate::wire::api_key::ApiKey;
+use crate::wire::messages::describe_log_dirs::DescribableLogDirTopic;
 use crate::wire::messages::describe_topic_partitions::{
     Cursor, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponsePartition, TopicRequest,
 };
@@ -52,6 +54,7 @@ pub(in crate::cli::why) async fn isr(
         partitions.extend([found.ok_or_else(|| missing(subject))?]);
     }
     let all = partitions.len();
+    let troubles = troubles_of(cluster, &partitions).await?;
     partitions.retain(|(_, partition)| partition.in_sync.len() < partition.replicas.len());
     let places: BTreeSet<_> = partitions.iter().map(|(place, _)| (*place).clone()).collect();
     let behind = partitions.iter().flat_map(|(_, partition)| absent(partition));
@@ -97,7 +100,23 @@ pub(in crate::cli::why) async fn isr(
             missing,
         });
     }
-    Ok(isr::explain(subject, all, &lacking))
+    Ok(troubles.into_iter().fold(isr::explain(subject, all, &lacking), Answer::because))
+}
+
+/// The troubles of brokers that concern these partitions, which have one topic.
+async fn troubles_of(
+    cluster: &mut Cluster,
+    partitions: &[(&TopicPartition, &Partition)],
+) -> Result<Vec<Cause>, ClientError> {
+    let Some((first, _)) = partitions.first() else { return Ok(Vec::new()) };
+    let topic = DescribableLogDirTopic {
+        topic: first.topic.clone(),
+        partitions: partitions.iter().map(|(place, _)| place.partition).collect(),
+        ..Default::default()
+    };
+    let has_replica = |id: NodeId| partitions.iter().any(|(_, one)| one.replicas.contains(&id));
+    let found = troubles::of_brokers(cluster, vec![topic]).await?;
+    Ok(found.iter().filter(|one| has_replica(one.node)).filter_map(trouble::cause).collect())
 }
 
 fn missing(subject: &str) -> Failure {
@@ -179,6 +198,7 @@ pub(in crate::cli::why) async fn leader(
     let seen = cluster_status::look(cluster).await?;
     let layout = Layout::from(&seen);
     let partition = layout.partitions.get(&place).ok_or_else(|| missing(subject))?;
+    let troubles = troubles_of(cluster, &[(&place, partition)]).await?;
     let described = describe(cluster, &place).await?;
     let eligible = described.as_ref().and_then(|one| one.eligible_leader_replicas.as_deref());
     let eligible = eligible.unwrap_or_default();
@@ -188,13 +208,14 @@ pub(in crate::cli::why) async fn leader(
         is_offline: partition.offline.contains(id),
         is_complete: partition.in_sync.contains(id) || eligible.contains(id),
     };
-    Ok(leader::explain(&leader::Facts {
+    let answer = leader::explain(&leader::Facts {
         leader: partition.leader,
         epoch: partition.epoch,
         replicas: partition.replicas.iter().map(replica).collect(),
         has_controller: seen.quorum.is_some(),
         place,
-    }))
+    });
+    Ok(troubles.into_iter().fold(answer, Answer::because))
 }
 
 /// The partition with its eligible leaders; none if the brokers are older than that.

@@ -1,0 +1,72 @@
+//! The reasons why a node does not serve as it should, which the metadata does not show. `/readyz` lists them, and tools
+//! get them with DescribeLogDirs and DescribeQuorum ([`crate::client::troubles`]).
+
+use super::context::Context;
+use crate::client::troubles::{has_failed, no_room};
+use crate::group::request::GroupRequest;
+use crate::log::log_dir::LogDir;
+use crate::types::{OFFSETS_TOPIC, SHARE_TOPIC, TRANSACTION_TOPIC};
+
+/// How many partitions a trouble names.
+const NAMED_MAX: usize = 3;
+
+/// All troubles of the node.
+pub fn all(context: &Context) -> Vec<String> {
+    find(context, |_| true)
+}
+
+/// The troubles that DescribeLogDirs has no field for.
+pub(super) fn beside_log_dirs(context: &Context) -> Vec<String> {
+    let listed = context.config.load().log_dirs();
+    find(context, |dir| listed.iter().all(|path| path != dir.path()))
+}
+
+fn find(context: &Context, is_wanted: impl Fn(&LogDir) -> bool) -> Vec<String> {
+    let dirs = context.logs.iter().flat_map(|logs| logs.dirs()).filter(|dir| is_wanted(dir));
+    let mut troubles: Vec<_> = dirs.filter_map(of_directory).collect();
+    troubles.extend(of_leaders(context));
+    troubles.extend(of_coordinators(context));
+    troubles
+}
+
+fn of_directory(dir: &LogDir) -> Option<String> {
+    let path = dir.path().display().to_string();
+    match dir.is_offline() {
+        true => Some(has_failed(&path)),
+        false => dir.room().look_whether_full().then(|| no_room(&path)),
+    }
+}
+
+/// A partition without other replicas keeps its leader when the log fails.
+fn of_leaders(context: &Context) -> Option<String> {
+    let replicas = context.partitions.all();
+    let failed = replicas.iter().filter(|one| one.is_offline() && one.leader() == context.node_id);
+    let mut names: Vec<_> = failed.map(|replica| replica.name.to_string()).collect();
+    names.sort_unstable();
+    let (count, more) = (names.len(), if names.len() > NAMED_MAX { ", …" } else { "" });
+    names.truncate(NAMED_MAX);
+    (count > 0).then(|| {
+        format!(
+            "the logs of {count} partitions that it leads are offline: {}{more}",
+            names.join(", ")
+        )
+    })
+}
+
+fn of_coordinators(context: &Context) -> Vec<String> {
+    let failed = [
+        (OFFSETS_TOPIC, context.groups.metrics().failed()),
+        (TRANSACTION_TOPIC, context.transactions.metrics().failed()),
+        (SHARE_TOPIC, context.share_coordinator.shards.metrics().failed()),
+    ];
+    if failed[0].1 > 0 {
+        // A shard loads again with its next request. No client may come, and the cause may be gone.
+        for partition in context.groups.led().into_keys() {
+            drop(context.groups.send(partition, GroupRequest::Survey));
+        }
+    }
+    let trouble = |(topic, count): (&str, usize)| {
+        (count > 0).then(|| format!("the coordinator cannot load {count} partitions of {topic}"))
+    };
+    failed.into_iter().filter_map(trouble).collect()
+}
