@@ -16,8 +16,8 @@
 //! | a configuration | the settings, then the open log's |
 //! | the first that knows this life of the node | all replicas start; unwanted directories are set aside |
 //!
-//! Earlier images have no effect. A node that starts replays old metadata, which may be older than its disks: they would
-//! have logs deleted that were assigned to it again later, and empty ones made in directories that logs have left.
+//! Earlier images have no effect. A node that starts replays metadata that may be older than its disks. By those it
+//! would delete logs that were assigned to it again later, and make empty ones in directories that logs have left.
 
 use std::collections::{BTreeSet, HashSet};
 use std::path::{Path, PathBuf};

@@ -1,5 +1,5 @@
-//! The reasons why a node does not serve as it should, which the metadata does not show. `/readyz` lists them, and tools
-//! get them with DescribeLogDirs and DescribeQuorum ([`crate::client::troubles`]).
+//! The reasons why a node does not serve as it should, which the metadata does not show. `/readyz` lists them, and
+//! tools get them with DescribeLogDirs and DescribeQuorum ([`crate::client::troubles`]).
 
 use super::context::Context;
 use crate::client::troubles::{has_failed, no_room};

@@ -53,8 +53,8 @@ pub(super) async fn stuck(threads: Arc<[ArbiterHandle]>) -> Vec<String> {
 
 /// The reasons why the node should not get clients, or why no other node should be stopped.
 ///
-/// Replicas that are missing on other nodes are no reason: those nodes say so. If this one got no connections, they could
-/// not catch up.
+/// Replicas that are missing on other nodes are no reason: those nodes say so. If this one got no connections, they
+/// could not catch up.
 pub(super) fn unready(parts: &NodeParts) -> Vec<String> {
     let mut causes = Vec::new();
     if parts.config.is_broker() {

@@ -1,8 +1,8 @@
 //! The room in one log directory: whether its disk is full, and a reserve that lets an operator get out of that.
 //!
-//! To delete a topic or records, the node must write: metadata, checkpoints, a new segment. So it holds some room in the
-//! file `.reserve`, and gives it up when a write finds none. From then on the directory is full: files with records of
-//! partitions do not grow, or they would use that room up at once. It stops being full when the reserve fits again.
+//! To delete a topic or records, the node must write: metadata, checkpoints, a new segment. So it holds some room in
+//! the file `.reserve`, and gives it up when a write finds none. From then on the directory is full: files with records
+//! of partitions do not grow, or they would use that room up at once. It stops being full when the reserve fits again.
 //!
 //! The file has no content. Kafka ignores it, and it may be deleted.
 

@@ -102,8 +102,8 @@ pub(super) async fn examine(cluster: &mut Cluster) -> Result<Seen, ClientError> 
     Ok(seen)
 }
 
-/// Finds the nodes that do not catch up with the metadata from now on. For some seconds after its death a node looks like
-/// any other, and so does one whose disk takes no more metadata.
+/// Finds the nodes that do not catch up with the metadata from now on. For some seconds after its death a node looks
+/// like any other, and so does one whose disk takes no more metadata.
 async fn await_catching_up(cluster: &mut Cluster, seen: &mut Seen) {
     let Some(since) = seen.controller_time() else { return };
     let end = tokio::time::Instant::now() + CATCH_UP_MAX;
