@@ -71,12 +71,8 @@ impl PartitionManager {
             let owner = partition_metadata::read(&**logs.files(), path);
             owner.is_ok_and(|owner| owner == Some(id.topic_id))
         });
-        // Somebody has removed the partition's directory. A single replica may be emptied in that way. If there is a
-        // directory, then it and the checkpoint belong to a deleted topic.
-        let had_records = |at| logs.high_watermark_at_rest(at, name).is_some_and(|end| end > 0);
-        let was_removed = registration.replicas.len() > 1
-            && !self.places.has_found(name)
-            && (0..logs.dirs().len()).any(had_records);
+        // Somebody has removed the partition's directory. A single replica may be emptied in that way.
+        let was_removed = registration.replicas.len() > 1 && logs.has_vanished(name);
         self.misses_directories() || has_copy || was_removed
     }
 

@@ -82,6 +82,8 @@ pub(super) struct CheckpointedOffsets {
     lowered: [BTreeSet<TopicPartition>; FILES.len()],
     /// Those of them whose offset is being written now.
     lowering: BTreeSet<TopicPartition>,
+    /// The logs that had committed records by the files, and whose directory was not there at the start.
+    pub(super) vanished: BTreeSet<TopicPartition>,
     /// Whether the node is stopping, and opens no more logs.
     pub(super) over: bool,
 }
@@ -107,7 +109,11 @@ impl CheckpointedOffsets {
         let here: HashSet<_> = here.into_iter().map(|entry| entry.name).collect();
         let is_gone = |at: &&TopicPartition| !here.contains(&names::partition(at));
         let gone: Vec<_> = checkpointed.logs.keys().filter(is_gone).cloned().collect();
-        gone.iter().for_each(|at| checkpointed.forget(at));
+        for at in gone {
+            let had_records = checkpointed.known(&at).high_watermark > 0;
+            checkpointed.forget(&at);
+            checkpointed.vanished.extend(had_records.then_some(at));
+        }
         Ok(checkpointed)
     }
 

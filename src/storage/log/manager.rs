@@ -345,6 +345,11 @@ impl LogManager {
         self.dirs.get(log_dir)?.checkpointed.lock().high_watermark(at)
     }
 
+    /// Whether the checkpoints of the last process show records of a partition whose directory is not beside them.
+    pub fn has_vanished(&self, at: &TopicPartition) -> bool {
+        self.dirs.iter().any(|dir| dir.checkpointed.lock().vanished.contains(at))
+    }
+
     /// The end of a topic's log that is not open, if all its records are committed and that is certain. Reads one small
     /// file.
     pub fn end_at_rest(&self, log_dir: usize, at: &TopicPartition, id: TopicId) -> Option<Offset> {
