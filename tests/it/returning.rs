@@ -73,6 +73,21 @@ fn a_lost_log_directory_takes_only_its_replicas_offline_until_it_is_back() {
     assert_eq!(lines, ["a", "b", "c", "d", "e"], "{said}");
 }
 
+#[test]
+fn an_eligible_replica_whose_log_does_not_open_is_copied_anew() {
+    let mut cluster = Cluster::split(1, 2, &["min.insync.replicas=2"]);
+    cluster.create("t", 1, 2);
+    cluster.await_well();
+    assert_eq!(cluster.tool("console-producer", &["--topic", "t"], "one\ntwo\n"), "");
+    // The in-sync set falls below its minimum, so the replica stays eligible.
+    cluster.stop(2);
+    std::fs::write(cluster.dir(2).join("data/t-0/partition.metadata"), "damaged").expect("written");
+    cluster.start(2);
+    cluster.await_well();
+    assert!(!records(&cluster, 1, "t").is_empty());
+    assert_eq!(records(&cluster, 2, "t"), records(&cluster, 1, "t"));
+}
+
 /// Changes one bit of a file, in the middle.
 fn flip_a_bit(file: &Path) {
     let mut bytes = std::fs::read(file).expect("it is there");
