@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn a_controller_that_is_told_of_another_is_not_alone() {
+    fn a_controller_with_another_bootstrap_server_is_not_alone() {
         let is_alone = |servers: &str| {
             let config = Config::combined([
                 ("listeners", "PLAINTEXT://:9092,CONTROLLER://:9093"),

@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_without_the_endpoint_is_told_how_to_have_one() {
+    fn a_missing_metrics_listener_is_explained() {
         let folder = tempfile::tempdir().expect("a folder");
         let file = folder.path().join("server.properties");
         let ask = |text: &str| {

@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_expression_or_too_large_is_refused() {
+    fn invalid_or_too_large_expressions_are_refused() {
         for (pattern, why) in [
             ("(", "missing closing )"),
             ("a)(b", "unexpected )"),
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_in_thousands_of_states_at_once_is_given_up() {
+    fn a_match_with_thousands_of_states_at_once_is_given_up() {
         let parts: Vec<_> = (200..240).map(|back| format!("[ab]*a[ab]{{{back}}}c")).collect();
         let compiled = compile(&parts.join("|")).expect("it is small enough");
         let names = texts(10_000, 249, b"ab");

@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn others_are_never_told_an_address_or_localhost() {
+    fn an_address_or_localhost_is_never_the_host_name() {
         assert!(is_useful("broker7.example.test") && is_useful("broker7"));
         for name in ["", "localhost", "localhost.localdomain", "10.0.0.7", "fe80::1"] {
             assert!(!is_useful(name), "{name}");

@@ -327,7 +327,7 @@ def test_the_keyboard_is_enough(page: Browser) -> None:
     assert page.driver.switch_to.active_element.text == "Delete"
 
 
-def test_a_user_sees_what_the_acls_allow(tmp_path: Path, browser: Browser) -> None:
+def test_a_user_sees_only_resources_that_acls_allow(tmp_path: Path, browser: Browser) -> None:
     port, controller, console = free_ports(3)
     module = "org.apache.kafka.common.security.plain.PlainLoginModule required"
     settings: dict[str, Any] = {

@@ -175,7 +175,7 @@ def test_clients_push_their_metrics(watched: tuple[Prometheus, Work, int]) -> No
     until_answered(watched[0], pushed)
 
 
-def test_a_node_tells_of_its_health(own_node_with: Callable[..., Node]) -> None:
+def test_a_node_reports_its_health(own_node_with: Callable[..., Node]) -> None:
     (port,) = free_ports(1)
     node = own_node_with(f"metrics.prometheus.listener=127.0.0.1:{port}", "logging.format=json")
     for path in ("/healthz", "/readyz"):

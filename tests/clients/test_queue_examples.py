@@ -140,7 +140,7 @@ def test_the_job_with_the_highest_priority_comes_first(worker: Running) -> None:
     assert worker.times("alarm done") < worker.times("report done")
 
 
-def test_a_group_gets_what_its_filter_says(reader: Reader, worker: Running) -> None:
+def test_a_group_gets_only_records_that_match_its_filter(reader: Reader, worker: Running) -> None:
     reader.type("Filters")
     worker.wait_for("coffee done")
     reader.end_effect("share.filter")

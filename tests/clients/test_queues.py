@@ -58,7 +58,7 @@ def test_urgent_records_come_first(node: Node) -> None:
         assert take(member, 1)[0] == "urgent"
 
 
-def test_a_group_gets_what_its_filter_says(node: Node) -> None:
+def test_a_group_gets_only_records_that_match_its_filter(node: Node) -> None:
     topic = create(node)
     name = group(node, share_filter="region = 'eu' AND NOT test")
     producer = Producer({"bootstrap.servers": node.address})

@@ -163,7 +163,7 @@ fn nothing_readable_is_on_the_disk_and_keys_change_and_go_under_load() {
 }
 
 #[test]
-fn replicas_are_encrypted_and_a_copied_directory_tells_nothing() {
+fn replicas_are_encrypted_and_a_copied_directory_reveals_nothing() {
     let keys = Keys(tempfile::tempdir().expect("a folder"));
     keys.write(&["k"]);
     let location = format!("encryption.keys.location={}", keys.path().display());

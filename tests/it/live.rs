@@ -184,7 +184,7 @@ fn settings_changed_for_all_brokers_or_for_one_act_without_a_restart() {
 }
 
 #[test]
-fn deleted_topics_leave_nothing_and_what_was_moved_away_is_set_aside() {
+fn deleted_topics_leave_nothing_and_stray_partitions_are_set_aside() {
     let node = Node::start(&QUICK);
     node.create("gone", &["file.delete.delay.ms=100"]);
     node.create("kept", &["cleanup.policy=compact", "retention.ms=1"]);
@@ -248,7 +248,7 @@ fn deleted_topics_leave_nothing_and_what_was_moved_away_is_set_aside() {
 }
 
 #[test]
-fn the_end_of_a_terminal_does_not_end_what_nohup_has_started() {
+fn a_node_started_by_nohup_survives_a_hangup() {
     let mut nohup = Command::new("nohup");
     nohup.arg(env!("CARGO_BIN_EXE_vltava"));
     let node = Node::start_by(nohup, tempfile::tempdir().expect("a folder"), &[]);

@@ -39,7 +39,7 @@ fn a_record_that_is_too_large_takes_no_others_with_it() {
 }
 
 #[test]
-fn what_cannot_be_sent_ends_a_tool_that_would_go_on_in_vain() {
+fn a_fatal_error_of_the_producer_ends_the_tool() {
     let node = Node::start(&[]);
     node.create("small", &["max.message.bytes=1000"]);
     let transactional = ["--topic", "small", "--command-property", "transactional.id=x"];
@@ -67,7 +67,7 @@ fn what_cannot_be_sent_ends_a_tool_that_would_go_on_in_vain() {
 }
 
 #[test]
-fn what_was_read_before_a_signal_is_sent() {
+fn lines_read_before_a_signal_are_sent() {
     let node = Node::start(&[]);
     node.tool("topics", &["--create", "--topic", "t", "--partitions", "2"], "");
     let keyed = ["--topic", "t", "--timeout", "600000", "--reader-property", "parse.key=true"];

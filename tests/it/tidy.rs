@@ -296,7 +296,7 @@ fn is_vague(line: &str) -> bool {
 }
 
 #[test]
-fn comments_name_what_they_describe() {
+fn comments_name_their_subject() {
     for vague in ["/// What is left.", "    //! * Who asks.", "// 2. What's next"] {
         assert!(is_vague(vague), "{vague}");
     }

@@ -10,7 +10,7 @@ fn answer(line: &str) -> (i32, String, String) {
 }
 
 #[test]
-fn mistakes_are_told_as_by_kafka() {
+fn wrong_arguments_get_kafkas_messages() {
     for (line, complaint) in [
         ("", "error: too few arguments"),
         (

@@ -74,7 +74,7 @@ mod tests {
     const SHAPE: Shape = Shape { num: 11, window_ms: 1_000 };
 
     #[test]
-    fn what_comes_first_is_spread_over_all_windows_but_one() {
+    fn the_first_sample_is_spread_over_all_windows_but_one() {
         let mut rate = Rate::default();
         rate.record(1_000.0, SHAPE, 5_000);
         assert_eq!(rate.span_ms(SHAPE, 5_000), 10_000);
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_old_is_forgotten() {
+    fn old_windows_are_dropped() {
         let mut rate = Rate::default();
         for second in 0..100 {
             rate.record(7.0, SHAPE, second * 1_000);

@@ -176,7 +176,7 @@ fn names_that_are_made_up_share_one_sensor_beyond_the_bound() {
 }
 
 #[test]
-fn a_scrape_is_told_of_clients() {
+fn a_scrape_shows_the_rate_and_throttle_time_of_clients() {
     let quotas = quotas(&[("client-id=*", "producer_byte_rate", 1.0)]);
     assert!(quotas.record(Kind::Produce, named("u", "c"), 1_000.0, 0) > 0);
     quotas.throttled(Kind::Produce, named("u", "c"), 50, 0);

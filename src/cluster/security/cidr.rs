@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_range_is_refused() {
+    fn invalid_ranges_are_refused() {
         for (text, why) in [
             ("10.0.0.0", "Could not parse [10.0.0.0] - missing prefix length"),
             ("h/24", "Could not parse [h/24]"),

@@ -106,7 +106,7 @@ fn naive_by_type(
 }
 
 #[test]
-fn decisions_are_those_of_one_who_looks_at_every_entry() {
+fn decisions_equal_those_of_a_naive_scan_of_all_entries() {
     for seed in 0..400 {
         let mut dice = Random::new(seed);
         let count = dice.below(25);
@@ -221,7 +221,7 @@ fn reasons_read_as_kafkas() {
 }
 
 #[test]
-fn what_may_be_done_is_told_in_bits() {
+fn authorized_operations_are_a_bit_field() {
     let authorizer = Authorizer::new(["User:root".to_owned()], false);
     let root = Subject { principal: "User:root", ..BOB };
     let image = image(&[topic_acl("t", 3, Operation::All, PermissionType::Allow)]);
@@ -235,7 +235,7 @@ fn what_may_be_done_is_told_in_bits() {
 }
 
 #[test]
-fn filters_mean_what_kafkas_mean() {
+fn filters_match_the_same_entries_as_in_kafka() {
     let acls = [
         topic_acl("foo", 3, Operation::Read, PermissionType::Allow),
         topic_acl("fo", 4, Operation::Write, PermissionType::Deny),

@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_gets_what_was_not_looked_at() {
+    fn records_that_were_not_inspected_go_to_no_member() {
         let choice = Choice::of(&runs(None), &Facts::default(), Span::new(0, 9), 9, 50);
         assert_eq!(verdicts(&choice), "..........");
     }

@@ -180,7 +180,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_errors_that_producers_retry_are_told_without_a_check() {
+    fn only_errors_that_producers_retry_are_answered_without_a_check() {
         let answer = |code| {
             let partition = |partition| TopicPartition::new("t", partition);
             let partitions = vec![(partition(0), ErrorCode::None), (partition(1), code)];

@@ -93,7 +93,7 @@ async fn connect(hold: usize, settings: Settings) -> Connection {
 }
 
 #[test]
-fn answers_find_those_who_asked() {
+fn concurrent_requests_get_their_own_responses() {
     run(async {
         let connection = connect(3, Settings::default()).await;
         let requests = ["1", "2", "3"].map(heartbeat);

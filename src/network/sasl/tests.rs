@@ -190,7 +190,7 @@ async fn tokens_stand_for_their_owners() {
 
 /// CVE-2017-12610: nobody acts for somebody else (`bob` here, and in the next test).
 #[test]
-fn plain_says_what_kafka_says() {
+fn plain_answers_with_kafkas_messages() {
     const ID: &str = OTHER_AUTHORIZATION_ID;
     const WRONG: &str = "Authentication failed: Invalid username or password";
     let parts = |count: u8| format!("Invalid SASL/PLAIN response: expected 3 tokens, got {count}");

@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_expression_is_refused() {
+    fn invalid_expressions_are_refused() {
         for expression in ["(", "a)(b", "[", "*", r"a\", r"\y", r"(a)\2", r"\p{Nothing}", r"\08"] {
             assert!(Pattern::new(expression).is_none(), "{expression}");
         }

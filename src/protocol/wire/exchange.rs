@@ -72,7 +72,7 @@ mod tests {
     use crate::wire::messages::heartbeat::{HeartbeatRequest, HeartbeatResponse};
 
     #[test]
-    fn a_frame_is_its_length_and_what_an_envelope_holds() {
+    fn a_frame_is_a_length_and_the_encoded_request() {
         let request = HeartbeatRequest { group_id: "g".into(), ..Default::default() };
         let framed = frame(&request, 4, 7, Some("me")).expect("it encodes");
         let bare = encode(&request, 4, 7, Some("me")).expect("it encodes");

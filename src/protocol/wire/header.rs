@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn opening_reads_what_decoding_does() {
+    fn opening_a_header_reads_the_same_fields_as_decoding() {
         for (version, client_id) in
             [(1, Some("me")), (1, None), (2, Some("me")), (2, None), (2, Some(""))]
         {

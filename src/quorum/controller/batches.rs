@@ -48,7 +48,7 @@ mod tests {
     }
 
     #[test]
-    fn other_records_fill_what_there_is() {
+    fn other_records_fill_up_the_last_batch() {
         let mut batches = vec![records(BATCH_RECORDS_MAX - 1)];
         add(&mut batches, records(BATCH_RECORDS_MAX + 3), false);
         let lengths: Vec<_> = batches.iter().map(Vec::len).collect();

@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_only_validated_is_not_written() {
+    fn validate_only_writes_no_records() {
         let entries = vec![entry("user=u : producer_byte_rate=5")];
         let request =
             AlterClientQuotasRequest { entries, validate_only: true, ..Default::default() };

@@ -252,7 +252,7 @@ fn voters_from_formatting_are_written_by_the_first_leader() {
 }
 
 #[test]
-fn what_is_short_for_a_while_only_delays_a_commit() {
+fn a_passing_shortage_of_space_or_files_only_delays_a_commit() {
     System::new().block_on(async {
         let files = MemoryFiles::new();
         let cache = Cache::new(Limits { files_max: 1, index_bytes_max: 1 << 20 });
@@ -315,7 +315,7 @@ fn a_sync_that_finds_no_room_delays_a_commit_and_ends_no_leadership() {
 }
 
 #[test]
-fn a_failing_disk_restarts_the_quorum_and_refuses_what_was_not_committed() {
+fn a_failing_disk_restarts_the_quorum_and_refuses_uncommitted_proposals() {
     System::new().block_on(async {
         let files = MemoryFiles::new();
         let (quorum, _top, _) = start(spec(&files));

@@ -534,7 +534,7 @@ mod tests {
     use crate::random::Random;
 
     #[test]
-    fn a_new_leader_tells_of_commits_when_something_of_its_own_epoch_is_committed() {
+    fn a_new_leader_announces_no_high_watermark_until_it_commits_in_its_epoch() {
         let voters = VoterSet::fixed("C", [(1, "a", 1), (2, "b", 1), (3, "c", 1)]);
         let mut shape = Shape::default();
         shape.append(1, 10);

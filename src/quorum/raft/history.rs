@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_replaces_what_was_before_it() {
+    fn a_snapshot_replaces_the_earlier_history() {
         let mut history = History::default();
         history.restart_at(0, &[Control::KraftVersion(1), Control::Voters(of(&[1]))]);
         assert_eq!(history.voters_at(), Some(FORMATTED));

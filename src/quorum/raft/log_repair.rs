@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn a_voter_knows_what_it_has_lost_and_the_only_one_cuts_nothing() {
+    fn a_voter_notes_its_lost_records_and_the_only_voter_cuts_nothing() {
         let (batches, lost) = (batches(), OffsetAndEpoch::new(10, 1));
         for files in damaged() {
             let before = files.read(&log(0)).unwrap();
@@ -359,7 +359,7 @@ mod tests {
     }
 
     #[test]
-    fn the_only_voter_starts_again_when_its_operator_has_given_up_what_is_lost() {
+    fn the_only_voter_starts_again_when_its_operator_has_cut_the_damaged_log() {
         let batches = batches();
         let files = MemoryFiles::new();
         files.create_dir(Path::new(DIR)).unwrap();
@@ -418,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn a_voter_that_has_lost_who_else_votes_does_not_lead_alone() {
+    fn a_voter_that_has_lost_the_voter_set_does_not_lead_alone() {
         let mut machine = damaged_voter(VoterSet::fixed("C", [(1, "a", 1)]));
         for (event, now) in [(Event::Start, 0), (Event::Tick, 10_000)] {
             let effects = machine.step(event, now);

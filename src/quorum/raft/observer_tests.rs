@@ -175,7 +175,7 @@ fn an_observer_begins_with_all_that_it_knew() {
 }
 
 #[test]
-fn an_observer_gives_up_a_snapshot_of_what_its_leader_has_lost() {
+fn an_observer_gives_up_a_snapshot_of_records_that_its_leader_has_lost() {
     System::new().block_on(async {
         let (files, far) = (MemoryFiles::new(), MemoryFiles::new());
         let dir = Path::new("/data/__cluster_metadata-0");

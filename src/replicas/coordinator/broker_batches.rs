@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn what_waits_for_a_broker_goes_in_one_request() {
+    fn items_queued_for_a_broker_go_in_one_request() {
         actix_rt::System::new().block_on(async {
             let sizes = Arc::new(Mutex::new(Vec::new()));
             let noted = sizes.clone();

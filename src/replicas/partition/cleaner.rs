@@ -122,7 +122,7 @@ mod tests {
     use crate::types::Uuid;
 
     #[test]
-    fn what_fails_is_tried_again_ever_more_seldom() {
+    fn failed_compactions_are_retried_with_growing_pauses() {
         let mut registry = Registry::default();
         let id = TopicIdPartition { topic_id: Uuid::ONE, partition: 0 };
         assert!(registry.begin(id) && !registry.begin(id) && !registry.is_free(&id, 0));

@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_notice_that_gets_lost_takes_along_what_it_told_of() {
+    fn a_dropped_notice_drops_the_appends_that_it_announced() {
         let replica = replica();
         let inbox = replica.inbox();
         let append = || {
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_bounded() {
+    fn the_inbox_is_bounded() {
         let inbox = Inbox::default();
         let append = || Append::from_client(Bytes::new(), oneshot::channel().0);
         let laid_down = (0..APPENDS_MAX).filter(|_| inbox.push(append()).is_ok()).count();

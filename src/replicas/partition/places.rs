@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_found_stays_and_the_rest_goes_where_there_are_fewest() {
+    fn found_logs_stay_and_new_ones_go_to_the_directory_with_fewest() {
         let name = |n| TopicPartition::new("t", n);
         let mut places = Places::new(2);
         assert!(places.take_in(vec![discovered(1, Directory::Partition(name(0)))]).is_empty());

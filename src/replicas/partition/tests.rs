@@ -150,7 +150,7 @@ fn a_copy_takes_over_with_all_that_the_log_has() {
 }
 
 #[test]
-fn what_was_compacted_where_the_log_was_is_not_wanted_where_it_is() {
+fn segments_compacted_before_a_move_are_refused_after_it() {
     let fixture = Fixture::new(MemoryFiles::new());
     let mut log = fixture.open();
     write(&mut log, 10, 0);
@@ -279,7 +279,7 @@ fn a_stop_at_any_time_leaves_a_whole_log() {
 }
 
 #[test]
-fn what_was_deleted_on_the_way_stays_so_whenever_it_stops() {
+fn records_deleted_during_a_move_stay_deleted_after_any_crash() {
     let files = MemoryFiles::new();
     let fixture = Fixture::new(files.clone());
     let mut log = fixture.open();
@@ -451,7 +451,7 @@ fn a_log_on_its_way_is_not_compacted() {
 }
 
 #[test]
-fn who_asks_for_a_log_that_is_let_go_at_that_moment_gets_it() {
+fn a_request_for_a_log_that_is_being_released_gets_the_log() {
     System::new().block_on(async {
         let (replica, _top) = running().await;
         for _ in 0..50 {
@@ -462,7 +462,7 @@ fn who_asks_for_a_log_that_is_let_go_at_that_moment_gets_it() {
 }
 
 #[test]
-fn what_is_written_last_is_synced_in_time_though_nobody_writes_more() {
+fn the_last_append_is_synced_in_time_without_further_appends() {
     System::new().block_on(async {
         let config = Config::combined([("log.dirs", "/one"), ("log.flush.interval.ms", "100")]);
         let logs = Arc::new(Fixture::new(MemoryFiles::new()).logs);

@@ -404,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_fetched_for_another_end_is_passed_over() {
+    fn records_fetched_for_another_log_end_are_skipped() {
         let mut log = open(&MemoryFiles::new());
         log.append_as_follower(&pair(0), 4, 0).unwrap();
         let found = carry_out(&mut log, Task::Locate, 4, 0).unwrap();

@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn who_waits_is_woken_in_time_whatever_the_order_of_coming() {
+    fn waiters_wake_at_their_deadlines_in_any_order_of_arrival() {
         actix_rt::System::new().block_on(async {
             let begun = Instant::now();
             let after = |wait_ms| begun + Duration::from_millis(wait_ms);

@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_described() {
+    fn invalid_or_unknown_resources_get_kafkas_errors() {
         for (kind, name, says) in [
             (
                 ResourceType::BROKER,

@@ -153,7 +153,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_slash_at_the_end_of_a_setting_is_not_told() {
+    fn paths_are_reported_without_extra_slashes() {
         let told = ["/data/one", "/data//one/"].map(|path| plain(Path::new(path)));
         assert_eq!(told, ["/data/one"; 2]);
     }

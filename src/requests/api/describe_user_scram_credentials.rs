@@ -95,7 +95,7 @@ mod tests {
     use crate::wire::stored::metadata::{MetadataRecord, UserScramCredentialRecord};
 
     #[test]
-    fn users_are_told_with_what_they_have() {
+    fn users_are_listed_with_their_mechanisms() {
         let mut delta = Delta::new(&Image::default());
         for (user, mechanism) in [("u", 1), ("u", 2), ("v", 2)] {
             let record = UserScramCredentialRecord {

@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_what_the_schema_writes() {
+    fn a_response_written_by_hand_equals_the_schemas() {
         let records = Records::new();
         for version in FetchResponse::VERSIONS {
             for shape in [&[][..], &[1], &[5], &[3, 1, 130], &[1; 130]] {
@@ -312,7 +312,7 @@ mod tests {
 
     /// Old clients take an unknown error for the end.
     #[test]
-    fn old_clients_are_not_told_of_disks() {
+    fn old_clients_get_no_storage_error() {
         let storage = ErrorCode::KafkaStorageError;
         for (version, included) in [(4, ErrorCode::NotLeaderOrFollower), (6, storage)] {
             let head = Head { version, correlation_id: 7 };

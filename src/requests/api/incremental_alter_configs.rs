@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_judges_what_is_its_own() {
+    fn a_node_validates_only_its_own_settings() {
         for (kind, name, key, operation, value, says) in [
             (4, "1", "num.io.threads", 0, Some("9"), "ok"),
             (4, "", "num.io.threads", 0, Some("9"), "ok"),

@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_leader_does_not_tell_yet_that_there_are_no_such_records() {
+    fn a_new_leader_answers_offset_not_available_until_it_commits() {
         actix_rt::System::new().block_on(async {
             let (replica, _partition) = running().await;
             replica.with_log(append).await.expect("the partition runs");
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn every_version_holds_what_it_is_told() {
+    fn the_answer_can_be_encoded_in_every_version() {
         for version in ListOffsetsResponse::VERSIONS {
             let found = || Found { offset: 7, timestamp: 8, leader_epoch: 9 };
             for found in [Ok(found()), Err(ErrorCode::UnknownTopicOrPartition)] {

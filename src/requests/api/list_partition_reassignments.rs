@@ -73,7 +73,7 @@ mod tests {
     use crate::types::Uuid;
 
     #[test]
-    fn what_is_asked_for_a_thousand_times_is_told_once() {
+    fn a_partition_named_many_times_is_listed_once() {
         let mut topic = TopicImage::new("t", Uuid::from_bytes([1; 16]));
         for index in 0..1_000 {
             let adding_replicas = if index == 7 { vec![] } else { vec![2] };

@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn what_waits_is_told_from_what_does_not() {
+    async fn waiting_counts_as_remote_time_and_work_as_local_time() {
         let metrics = Metrics::new();
         let slot = ApiSlot::new(0, "Produce", false);
         let mut cx = Context::from_waker(Waker::noop());

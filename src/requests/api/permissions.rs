@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_asked_can_be_granted() {
+    fn each_required_operation_can_be_granted_on_its_resource() {
         // The cluster has no operation `Delete`. Kafka asks for it all the same, and `ALL` allows it.
         let known = |ask: &&Permission| {
             ask.resource_type != ResourceType::Cluster || ask.operation != Operation::Delete

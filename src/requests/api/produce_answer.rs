@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_what_the_schema_writes() {
+    fn a_response_written_by_hand_equals_the_schemas() {
         let partition = |index: i32| PartitionProduceResponse {
             index,
             base_offset: i64::from(index) * 7_000_000_019 - 1,

@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn others_run_after_some_time_and_not_after_some_pieces() {
+    async fn a_slice_ends_by_time_and_not_by_the_number_of_pieces() {
         async fn pauses(slice: &mut TimeSlice) -> bool {
             let mut end = pin!(slice.pause_at_end());
             poll_fn(|cx| Poll::Ready(end.as_mut().poll(cx).is_pending())).await

@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn one_that_waits_takes_no_turn() {
+    async fn a_waiting_handshake_takes_no_turn() {
         let silent = in_turn(std::future::pending::<()>());
         let mut silent = pin!(silent);
         let mut cx = Context::from_waker(std::task::Waker::noop());

@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn who_comes_too_fast_waits() {
+    fn connections_beyond_the_creation_rate_wait() {
         let limits = limits(|bounds| bounds.creation_rate = 2);
         let (name, now) = (Arc::from("A"), Instant::now());
         for _ in 0..2 {

@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn one_may_go_beyond_and_the_others_wait() {
+    fn one_connection_may_exceed_the_limit_and_the_others_wait() {
         let memory = RequestMemory::new(Some(1 << 20));
         let mut cx = Context::from_waker(Waker::noop());
         let mut shares: Vec<_> = (0..4).map(|_| Share::new(memory.clone())).collect();

@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_mean_what_they_mean_elsewhere() {
+    fn variables_have_their_meaning_in_opentelemetry() {
         let settings = read(&[
             ENDPOINT,
             ("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "https://other/x"),

@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn encodings_are_told_apart_and_those_that_are_not_read_are_named() {
+    fn encodings_are_detected_and_unsupported_ones_are_refused() {
         let expected = [("a".to_string(), "é".to_string())];
         let utf16 = |text: &str, bytes: fn(u16) -> [u8; 2]| -> Vec<u8> {
             text.encode_utf16().flat_map(bytes).collect()

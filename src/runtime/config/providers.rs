@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn named_providers_are_the_only_ones_and_keep_to_what_they_may() {
+    fn only_named_providers_apply_and_they_keep_to_their_allowlists() {
         let env = [
             ("config.providers", "e"),
             (

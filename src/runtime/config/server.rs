@@ -173,12 +173,12 @@ impl Config {
     /// This configuration with other dynamic settings. Those that Kafka would refuse are left out, with a line in
     /// [`warnings`](Self::warnings).
     pub fn with_overlay(&self, overlay: Overlay) -> Self {
-        self.try_with_overlay(overlay.clone()).unwrap_or_else(|_| self.with_what_fits(overlay))
+        self.try_with_overlay(overlay.clone()).unwrap_or_else(|_| self.with_valid_changes(overlay))
     }
 
     /// This configuration with every change towards `wanted` that is valid. A setting that no longer fits the file does
     /// not keep the others from taking effect.
-    fn with_what_fits(&self, wanted: Overlay) -> Self {
+    fn with_valid_changes(&self, wanted: Overlay) -> Self {
         let (mut config, mut warnings) = (self.clone(), Vec::new());
         for is_default in [true, false] {
             let wanted = wanted.level(is_default);
@@ -536,7 +536,7 @@ mod tests {
     }
 
     #[test]
-    fn dynamic_settings_lie_over_the_file_and_what_cannot_hold_is_passed_over() {
+    fn dynamic_settings_override_the_file_and_invalid_ones_are_skipped() {
         let config = Config::combined([("log.retention.hours", "1")]);
         assert_eq!((config.log_retention_ms(), config.num_io_threads()), (3_600_000, 8));
         let overlay = Overlay {

@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_configuration_for_zookeeper_is_told_first_that_there_is_none() {
+    fn the_error_for_a_zookeeper_configuration_begins_with_advice() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("server.properties");
         let variables = [("KAFKA_ZOOKEEPER_CONNECT".to_string(), "zk:2181".to_string())];

@@ -52,7 +52,7 @@ fn run(case: &Case) -> Result<Start, String> {
 }
 
 #[test]
-fn every_environment_means_what_it_means_to_its_image() {
+fn each_environment_gives_the_same_settings_as_in_its_image() {
     let cases = cases();
     assert!(cases.len() > 25, "the cases are not read");
     for case in &cases {

@@ -189,7 +189,7 @@ fn old_deaths_are_forgiven() {
 }
 
 #[test]
-fn a_policy_says_what_a_quiet_end_means() {
+fn the_restart_policy_decides_about_an_actor_that_stops_by_itself() {
     System::new().block_on(async {
         let (once, vital, diary) = (Handle::default(), Handle::default(), Diary::default());
         let top = supervisor(9)

@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_is_read() {
+    fn checkpointed_offsets_survive_a_round_trip() {
         let files = MemoryFiles::new();
         let dir = Path::new("/d");
         files.create_dir(dir).unwrap();
@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_opened_must_be_closed() {
+    fn opened_logs_count_as_unclosed_until_they_are_closed() {
         let mut checkpointed = CheckpointedOffsets::default();
         assert_eq!(checkpointed.unclosed(), None);
         checkpointed.opened(&at(1));

@@ -428,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_full_disk_does_not_take_is_written_later() {
+    fn entries_that_a_full_disk_refuses_are_written_later() {
         let (files, path) = setup();
         let index = Index::empty();
         files.set_capacity(Some(0));

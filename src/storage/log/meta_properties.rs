@@ -110,7 +110,7 @@ mod tests {
     use crate::log::files::memory::MemoryFiles;
 
     #[test]
-    fn they_survive() {
+    fn properties_survive_a_round_trip() {
         let files = MemoryFiles::new();
         let dir = Path::new("/d");
         files.create_dir(dir).unwrap();

@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn directories_are_told_apart() {
+    fn the_name_of_a_directory_gives_its_kind() {
         let at = TopicPartition::new("a-b.c", 7);
         let unique = Uuid::from_bytes([0xab; 16]);
         assert_eq!(directory("a-b.c-7"), Directory::Partition(at.clone()));

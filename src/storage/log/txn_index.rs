@@ -371,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_file_is_replaced_and_keeps_what_was_appended_meanwhile() {
+    fn a_wrong_file_is_replaced_and_keeps_entries_appended_meanwhile() {
         let far = encode(&[entry(1), entry(900)]);
         for damaged in [vec![], vec![0; 34], vec![0; 7], far] {
             let (files, path, index) = loaded(&damaged);

@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_move_asks_those_alone_whose_offset_is_passed() {
+    fn a_move_calls_only_waiters_whose_offset_is_passed() {
         let waiters = Arc::new(Waiters::default());
         let asked = Arc::new(Mutex::new(Vec::new()));
         let park = |watch, beyond| {

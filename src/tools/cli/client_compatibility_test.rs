@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_expected_is_an_error() {
+    fn an_unexpected_outcome_of_a_feature_is_an_error() {
         let unsupported =
             || Exception::new(&tool::exception_class(ErrorCode::UnsupportedVersion), "no");
         let outcome = |is_expected, outcome: Result<(), Exception>| {

@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wanted() {
+    fn options_select_the_wanted_feature_levels() {
         let all = levels("upgrade --release-version 4.0").expect("a release");
         assert_eq!(all.get(METADATA_VERSION), Some(&25));
         assert_eq!((all.get("transaction.version"), all.get("share.version")), (Some(&2), None));

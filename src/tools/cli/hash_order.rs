@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn as_java_lists_them() {
+    fn partitions_and_texts_sort_as_in_a_java_hash_map() {
         let topic_partition = |topic: &str, partition| TopicPartition::new(topic, partition);
         let mut topic_partitions = [
             topic_partition("tour-l-a", 0),

@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_asked() {
+    fn the_broker_list_selects_existing_brokers() {
         assert_eq!(brokers(&[], &[1, 2]), Ok(vec![1, 2]));
         assert_eq!(brokers(&["2"], &[1, 2]), Ok(vec![2]));
         let why = brokers(&["1", "7", "9"], &[1, 2]).expect_err("two are missing").message;

@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn how_far_followers_are_behind() {
+    fn the_status_shows_the_largest_lag_of_followers() {
         let text = status("id", &DescribeQuorumResponse::default(), &partition());
         assert!(text.contains("MaxFollowerLag:         3\nMaxFollowerLagTimeMs:   30\n"));
         assert!(text.contains("CurrentVoters:          [{\"id\": 1}, {\"id\": 2}]\n"));

@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn an_execution_exception_tells_its_cause() {
+    fn an_execution_exception_prints_its_cause() {
         let inner = Exception::new("a.B", "why").in_execution();
         assert_eq!(
             inner.trace(),

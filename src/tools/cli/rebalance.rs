@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_leave_is_named() {
+    fn partitions_that_cannot_leave_a_broker_are_named() {
         let mut layout = Layout::of(&["", ""], &[&[1, 2]]);
         let said = |layout: &Layout| {
             let plan = planner::plan(layout, &Wish { off: [2].into(), ..Wish::default() });

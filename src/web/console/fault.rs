@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_is_told_from_a_mistake() {
+    fn error_codes_map_to_http_statuses() {
         let fault = |code: ErrorCode| check(code.code(), None).expect_err("it is an error");
         let denied = fault(ErrorCode::TopicAuthorizationFailed);
         assert_eq!((denied.status, denied.code), (403, "TOPIC_AUTHORIZATION_FAILED"));

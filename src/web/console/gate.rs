@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_to_log_in_to_a_listener_has_to_log_in_here() {
+    fn the_console_prefers_a_listener_that_requires_a_login() {
         let inner = ("inter.broker.listener.name", "IN");
         let plain = ("sasl.enabled.mechanisms", "GSSAPI,PLAIN");
         let open = ("listeners", "IN://127.0.0.1:1,C://127.0.0.1:9");

@@ -114,7 +114,7 @@ fn an_image_survives_its_records_and_its_snapshot() {
 }
 
 #[test]
-fn older_versions_leave_out_what_they_cannot_say() {
+fn older_metadata_versions_omit_newer_records_and_fields() {
     let mut records =
         vec![level("metadata.version", 7), level(ELR_VERSION, 1), broker(1), topic("a", id(1))];
     records.push(partition(id(1), 0));

@@ -163,7 +163,7 @@ impl History {
 }
 
 #[test]
-fn leaders_read_what_was_written() {
+fn leaders_read_the_written_state_in_random_histories() {
     let only = std::env::var("SEED").ok().and_then(|seed| seed.parse().ok());
     for seed in only.map_or(0..60, |seed: u64| seed..seed + 1) {
         println!("SEED={seed}");

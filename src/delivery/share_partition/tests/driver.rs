@@ -128,7 +128,7 @@ fn acknowledgement(first: Offset, last: Offset, word: i8) -> AcknowledgementBatc
 }
 
 #[test]
-fn the_next_leader_knows_what_was_accepted() {
+fn the_next_leader_does_not_deliver_accepted_records_again() {
     actix_rt::System::new().block_on(async {
         let (replica, _partition) = running().await;
         let node = node(&replica).await;
@@ -410,7 +410,7 @@ fn records_in_the_place_of_lost_ones_are_delivered_from_a_log_that_has_grown() {
 
 /// The log was cut behind records that the group had accepted. That must not be lost if the share coordinator fails.
 #[test]
-fn what_was_accepted_before_the_cut_is_stored_again() {
+fn records_accepted_before_a_truncation_are_stored_again() {
     actix_rt::System::new().block_on(async {
         let (replica, _partition) = running().await;
         let node = node(&replica).await;

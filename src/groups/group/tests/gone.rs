@@ -71,7 +71,7 @@ fn a_shard_at_rest_misses_no_topic_that_went() {
 }
 
 #[test]
-fn what_went_while_the_node_was_down_is_known_by_its_id() {
+fn topics_deleted_while_the_node_was_down_are_recognized_by_id() {
     let unseen = Image::default();
     assert_eq!(left(&unseen, cluster(1)), [0, 1]);
     assert_eq!(left(&unseen, cluster(2)), [0], "it may be of the second topic");

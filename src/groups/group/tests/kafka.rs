@@ -8,7 +8,7 @@ use crate::testing::bytes;
 const WRITTEN: &str = include_str!("kafka.hex");
 
 #[test]
-fn what_kafka_wrote_is_written_again() {
+fn kafkas_records_survive_a_round_trip() {
     let mut seen = 0;
     for line in WRITTEN.lines() {
         let (key, value) = line.split_once(' ').unwrap();

@@ -107,7 +107,7 @@ fn offsets_count_when_their_transaction_is_committed() {
 }
 
 #[test]
-fn what_the_partition_refuses_was_never_there() {
+fn offsets_that_the_partition_refuses_are_not_kept() {
     let mut machine = machine();
     let mut decision = commit(&mut machine, 5, -1);
     let reply = &mut decision.replies[0].1;

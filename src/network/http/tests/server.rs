@@ -49,7 +49,7 @@ async fn exchange(request: &str) -> String {
 }
 
 #[tokio::test]
-async fn pieces_come_in_chunks_for_those_who_know_them() {
+async fn pieces_come_in_chunks_for_clients_that_accept_them() {
     let new = exchange("GET / HTTP/1.1\r\n\r\n").await;
     assert!(new.ends_with("\r\n\r\n2\r\nab\r\n2\r\ncd\r\n0\r\n\r\n"), "{new}");
     let old = exchange("GET / HTTP/1.0\n\n").await;

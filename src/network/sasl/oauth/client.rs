@@ -398,7 +398,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn who_has_a_valid_token_does_not_wait_for_the_endpoint() {
+    async fn a_client_with_a_valid_token_does_not_wait_for_the_endpoint() {
         let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("there is a free port");
         let url = format!("http://{}", silent.local_addr().expect("it is bound"));
         let url = Url::parse(&url).expect("it is an address");

@@ -104,7 +104,7 @@ mod tests {
 
     /// Each invalid byte becomes three bytes, so a key with such a name could not be written.
     #[test]
-    fn what_is_read_can_be_written() {
+    fn a_text_too_long_to_be_written_is_not_read() {
         let read = |len: usize| {
             let bytes = [&(len as u16).to_be_bytes()[..], &vec![0xff; len]].concat();
             let reader = || Reader::new(Bytes::copy_from_slice(&bytes));
@@ -119,7 +119,7 @@ mod tests {
 
     /// A `Text` and a `String` read the same bytes alike.
     #[test]
-    fn it_is_what_a_string_is() {
+    fn a_text_is_read_like_a_string() {
         for bytes in
             [&b"\0\x03abc"[..], b"\0\x02\xff\xc3", b"\0\0", b"\xff\xff", b"\0\x05abc", b"\0"]
         {

@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn what_kafka_does_not_read_is_refused() {
+    fn frames_that_kafka_does_not_read_are_refused() {
         let linked = pack(FrameInfo::new().block_mode(BlockMode::Linked), b"linked");
         assert!(read(&linked).unwrap_err().to_string().contains("dependent"));
         let head = |flags: u8, sizes: u8| {

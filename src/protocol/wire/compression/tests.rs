@@ -9,7 +9,7 @@ fn samples() -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn what_goes_in_comes_out() {
+fn every_codec_survives_a_round_trip() {
     for codec in Codec::ALL {
         for level in [None, Some(1), Some(9)] {
             for sample in samples() {
@@ -59,7 +59,7 @@ fn members_of_gzip_follow_each_other() {
 }
 
 #[test]
-fn the_window_is_kept_and_never_shows_what_was_in_it() {
+fn a_reused_window_never_shows_its_earlier_bytes() {
     let (long, short) = (vec![b'x'; 60_000], b"short ".repeat(3));
     for codec in [Codec::Lz4, Codec::Snappy] {
         let (packed_long, packed_short) =

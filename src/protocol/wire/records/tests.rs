@@ -40,7 +40,7 @@ fn reseal(bytes: &mut [u8]) {
 }
 
 #[test]
-fn what_is_built_is_read() {
+fn a_built_batch_can_be_read() {
     for codec in Codec::ALL {
         let bytes =
             sample(codec).base_offset(40).producer(9, 1, i32::MAX).transactional(true).build();
@@ -239,7 +239,7 @@ fn keys_are_wanted_of_packed_records_too() {
 }
 
 #[test]
-fn faults_are_told_apart() {
+fn each_fault_of_a_batch_has_its_kind() {
     let fault = |bytes: Vec<u8>| check(bytes.into(), &options()).unwrap_err().fault;
     let mut bytes = sample(Codec::None).build().to_vec();
     *bytes.last_mut().unwrap() ^= 1;
@@ -263,7 +263,7 @@ fn a_bomb_is_refused_in_little_memory() {
 }
 
 #[test]
-fn control_records_say_what_they_are() {
+fn control_records_have_their_type_and_come_only_from_coordinators() {
     let mut builder = BatchBuilder::new().control(true).transactional(true).producer(7, 3, -1);
     let value = EndTxnMarker { coordinator_epoch: 11 }.encode();
     builder.append(NOW, Some(&ControlType::Commit.key()), Some(&value));

@@ -155,7 +155,7 @@ fn answers_wait_for_the_commit_and_share_it() {
 }
 
 #[test]
-fn losing_the_quorum_ends_the_actor_and_refuses_who_waits() {
+fn losing_the_quorum_ends_the_actor_and_refuses_waiting_requests() {
     run(async {
         let quorum = Arc::new(Quorum::default());
         let (handle, actor) = start(&quorum);

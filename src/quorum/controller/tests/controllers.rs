@@ -37,7 +37,7 @@ fn a_controller_that_is_gone_is_unregistered() {
 
 /// A voter that has not registered may be of an earlier release, and could not read the metadata any more.
 #[test]
-fn no_feature_rises_before_all_voters_have_told_what_they_support() {
+fn no_feature_rises_before_all_voters_have_registered() {
     let mut cluster = Cluster::new(1);
     cluster.activate(false);
     let config = Config::from_map([

@@ -436,7 +436,7 @@ fn run(seeds: u64) -> usize {
 }
 
 #[test]
-fn whoever_may_be_elected_has_all_committed_records() {
+fn every_electable_replica_has_all_committed_records() {
     let seeds = std::env::var("REPLICA_FUZZ_SEEDS");
     let committed = run(seeds.map_or(100, |text| text.parse().expect("a number")));
     assert!(committed > 500, "only {committed} records were committed in all");

@@ -132,7 +132,7 @@ fn a_follower_that_returns_is_waited_for_when_it_has_caught_up() {
 }
 
 #[test]
-fn a_follower_that_joins_has_time_to_copy_what_is_not_committed() {
+fn a_follower_that_joins_has_time_to_copy_uncommitted_records() {
     let mut machine = leader(&[1, 2]);
     fetch(&mut machine, 2, 30, 500);
     assert!(fetch(&mut machine, 3, 20, 500));
@@ -214,7 +214,7 @@ fn requests_of_strangers_and_of_an_earlier_life_are_refused() {
 }
 
 #[test]
-fn older_metadata_do_not_undo_what_the_controller_has_answered() {
+fn older_metadata_do_not_undo_an_answer_of_the_controller() {
     let mut machine = leader(&[1, 2]);
     fetch(&mut machine, 3, 30, 1);
     let altered = accepted(&machine);

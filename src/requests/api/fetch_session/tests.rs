@@ -67,7 +67,7 @@ fn request(id: i32, epoch: i32) -> SessionRequest {
 }
 
 #[test]
-fn a_session_tells_only_what_changed() {
+fn a_session_includes_only_changed_partitions() {
     let mut sessions = FetchSessions::new(10, 1_000, next_id);
     let first = request(0, 0);
     let plan =
@@ -104,7 +104,7 @@ fn a_session_tells_only_what_changed() {
 }
 
 #[test]
-fn what_another_request_changed_meanwhile_is_told_anew() {
+fn partitions_changed_by_a_concurrent_request_are_included_again() {
     let mut sessions = FetchSessions::new(10, 120_000, next_id);
     let first = request(0, 0);
     let plan = sessions.begin(first, vec![wanted(0, 0)], &[], &any(), 0).expect("new");

@@ -103,7 +103,7 @@ fn sessions_end_with_the_connection_that_has_started_them() {
 }
 
 #[test]
-fn later_responses_include_what_there_is_to_tell() {
+fn later_responses_include_only_partitions_with_news() {
     use Outcome::{Error, Nothing, Records};
     let (mut sessions, connection, m) = (ShareSessions::default(), Arc::default(), member("m"));
     let plan = sessions.fetch(&m, request(0, &[0, 1], &[]), &connection, MANY).unwrap();

@@ -19,7 +19,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_key_that_does_nothing_is_told_of() {
+    fn each_key_without_effect_gets_a_warning() {
         let config = Config::combined([
             ("num.io.threads", "16"),
             ("queued.max.requests", "500"),

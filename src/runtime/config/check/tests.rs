@@ -51,7 +51,7 @@ fn kafkas_answers_are_ours() {
 }
 
 #[test]
-fn what_is_not_there_yet_is_refused_with_a_reason() {
+fn unsupported_settings_are_refused_with_a_reason() {
     for (changes, says) in [
         (
             "listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:SASL_SSL sasl.enabled.mechanisms=PLAIN",
@@ -78,7 +78,7 @@ fn what_is_not_there_yet_is_refused_with_a_reason() {
 }
 
 #[test]
-fn settings_that_secure_nothing_are_told_of() {
+fn settings_that_secure_nothing_get_a_warning() {
     let config = changed(
         "sasl.enabled.mechanisms=SCRAM-SHA-256 ssl.client.auth=required super.users=User:a",
     )
@@ -118,7 +118,7 @@ fn the_authorizer_is_taken_with_its_keys() {
 }
 
 #[test]
-fn controllers_that_would_refuse_each_other_are_told_of() {
+fn controllers_that_would_refuse_each_other_get_a_warning() {
     let warnings = |more: &str| {
         let authorizer =
             "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
@@ -157,7 +157,7 @@ fn a_cordoned_directory_is_known_without_the_slash_at_its_end() {
 }
 
 #[test]
-fn settings_that_only_kafka_refuses_are_told_of() {
+fn settings_that_only_kafka_refuses_get_a_warning() {
     let controller = |name: &str| {
         format!(
             "process.roles=controller listeners=CONTROLLER://:3 inter.broker.listener.name={name}"

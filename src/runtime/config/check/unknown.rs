@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mistake_is_told_with_the_right_key() {
+    fn the_warning_for_an_unknown_key_suggests_the_right_one() {
         for (name, says) in [
             ("listener.name.sasl_ssl.scram-sha-512.sasl.jaas.config", None),
             ("listener.name.x.max.connections", None),

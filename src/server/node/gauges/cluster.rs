@@ -195,7 +195,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn brokers_are_told_by_their_state() {
+    fn each_broker_has_a_gauge_of_its_state() {
         let mut image = Image::default();
         for (id, fenced, in_controlled_shutdown) in
             [(1, true, true), (2, false, true), (3, false, false)]

@@ -190,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn groups_are_told_of_by_state_and_offsets_by_partition() {
+    fn groups_are_counted_by_state_and_offsets_shown_by_partition() {
         let group = |id: &str, state, offsets: &[(i32, i64)]| Surveyed {
             group_id: id.into(),
             state,

@@ -47,7 +47,7 @@ async fn first_since(node: &Node, timestamp: i64, partition: i32) -> (i16, i64) 
 }
 
 /// Where the topic's partitions end, as dashboards have it: what consumers' lag is reckoned from.
-async fn ends_told(node: &Node) -> Vec<i64> {
+async fn end_offsets_in_metrics(node: &Node) -> Vec<i64> {
     let metrics = Metrics::new();
     gauges::install(&metrics, &node.parts);
     let told = metrics.render(0).await;
@@ -89,7 +89,7 @@ fn a_log_at_rest_stays_so_until_somebody_reads_or_writes() {
 
         let node = Node::start(config.clone(), environment()).await;
         assert_eq!(sizes(&node).await, before);
-        assert_eq!(ends_told(&node).await, [1, 0, 1]);
+        assert_eq!(end_offsets_in_metrics(&node).await, [1, 0, 1]);
         for (partition, end) in [(0, 1), (1, 0), (2, 1)] {
             assert_eq!(first_since(&node, -1, partition).await, (0, end));
         }

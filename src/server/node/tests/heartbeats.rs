@@ -78,7 +78,7 @@ impl Member {
 
 /// Clients wait for the response before they commit or close, and may have a request timeout of a second or less.
 #[test]
-fn heartbeats_are_answered_at_once_and_tell_of_a_rebalance() {
+fn heartbeats_are_answered_at_once_and_announce_a_rebalance() {
     actix_rt::System::new().block_on(async {
         // Accepted from older configurations, without effect.
         let node = Node::fresh(&[("group.classic.heartbeat.wait.max.ms", "2500")]).await;

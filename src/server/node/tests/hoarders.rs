@@ -75,7 +75,7 @@ async fn described(node: &Node) -> usize {
 }
 
 #[test]
-fn who_reads_no_answers_is_given_few() {
+fn a_client_that_reads_no_responses_gets_few_requests_started() {
     actix_rt::System::new().block_on(async {
         let node = Node::fresh(&[NARROW, ("num.network.threads", "1")]).await;
         let resource = DescribeConfigsResource {
@@ -108,7 +108,7 @@ fn who_reads_no_answers_is_given_few() {
 }
 
 #[test]
-fn who_reads_slowly_is_not_idle() {
+fn a_client_that_reads_slowly_is_not_idle() {
     actix_rt::System::new().block_on(async {
         let node = Node::fresh(&[NARROW, ("connections.max.idle.ms", "1000")]).await;
         node.ask(&create("t", 1, &[]), CREATE).await.expect("an answer");

@@ -31,7 +31,7 @@ fn a_listener_that_is_taken_away_gives_its_port_back() {
 }
 
 #[test]
-fn clients_are_told_of_a_listener_that_is_added() {
+fn an_added_listener_is_advertised() {
     actix_rt::System::new().block_on(async {
         let node = Node::fresh(&[MAP]).await;
         // The listener that is open already keeps its port.

@@ -25,7 +25,7 @@ async fn seen(node: &Node, topic: &str) -> (i16, usize) {
 }
 
 #[test]
-fn what_is_answered_is_seen() {
+fn metadata_shows_a_change_as_soon_as_it_is_answered() {
     actix_rt::System::new().block_on(async {
         let node = Node::fresh(&[]).await;
         for round in 0..50 {
@@ -49,7 +49,7 @@ fn what_is_answered_is_seen() {
 
 /// Both have the same name, and the first may not be done with it.
 #[test]
-fn what_is_made_again_at_once_is_new_and_works() {
+fn a_topic_recreated_at_once_is_empty_and_works() {
     actix_rt::System::new().block_on(async {
         let node = Node::fresh(&[]).await;
         for round in 0..50 {
@@ -94,7 +94,7 @@ async fn speak_as_soon_as_shown(context: &Context, topic: &str) -> Result<(), Er
 }
 
 #[test]
-fn who_reads_of_a_partition_finds_it_at_work() {
+fn a_partition_works_as_soon_as_metadata_shows_it() {
     actix_rt::System::new().block_on(async {
         let node = Node::fresh(&[]).await;
         let context: Arc<Context> = node.parts.context.clone();

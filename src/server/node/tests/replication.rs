@@ -193,7 +193,7 @@ fn followers_have_deleted_records_when_the_client_hears_of_it() {
 
 /// Otherwise clients would have to ask for metadata after each move of a partition.
 #[test]
-fn a_broker_without_the_partition_tells_who_leads_it() {
+fn a_broker_without_the_partition_names_its_leader() {
     actix_rt::System::new().block_on(async {
         let (controller, voters, cluster_id) = controller().await;
         let homes = ["2", "3"].map(|id| Home::new(id, &voters, &cluster_id));
@@ -228,7 +228,7 @@ fn a_broker_without_the_partition_tells_who_leads_it() {
 
 /// A consumer names the epoch that it was told. With an old one it would be refused, ask again, and be told the same.
 #[test]
-fn clients_are_told_the_epoch_that_a_leader_asks_for() {
+fn metadata_has_the_leader_epoch_that_the_leader_expects() {
     actix_rt::System::new().block_on(async {
         let (controller, voters, cluster_id) = controller().await;
         let homes = ["2", "3"].map(|id| Home::new(id, &voters, &cluster_id));

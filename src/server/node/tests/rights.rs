@@ -80,7 +80,7 @@ pub(super) async fn entries(node: &Node, creations: &[AclCreation]) {
 }
 
 #[test]
-fn who_may_delete_a_topic_but_not_see_it_is_refused_by_its_name() {
+fn deleting_a_topic_by_name_needs_the_right_to_describe_it() {
     actix_rt::System::new().block_on(async {
         let node = Node::fresh(&ACLS).await;
         node.ask(&create("shut", 1, &[]), CREATE).await.expect("an answer");
@@ -124,7 +124,7 @@ fn who_may_delete_a_topic_but_not_see_it_is_refused_by_its_name() {
 }
 
 #[test]
-fn a_topic_that_is_not_known_here_yet_is_safe_from_who_may_only_see_it() {
+fn the_right_to_describe_does_not_delete_a_topic_unknown_to_the_broker() {
     actix_rt::System::new().block_on(async {
         let node = Node::fresh(&ACLS).await;
         let (topic, cluster) = (ResourceType::Topic, ResourceType::Cluster);
@@ -177,7 +177,7 @@ fn a_node_that_has_no_acls_yet_refuses_nobody_in_the_quorum() {
 }
 
 #[test]
-fn what_a_request_names_twice_is_answered_once() {
+fn a_key_named_twice_in_a_request_is_answered_once() {
     actix_rt::System::new().block_on(async {
         let node = Node::fresh(&[]).await;
         let twice = vec!["x".to_owned(), String::new(), "x".to_owned(), String::new()];
@@ -229,7 +229,7 @@ fn what_a_request_names_twice_is_answered_once() {
 }
 
 #[test]
-fn settings_of_brokers_are_judged_for_those_who_may_change_them() {
+fn settings_of_brokers_are_validated_only_for_authorized_users() {
     actix_rt::System::new().block_on(async {
         let node = Node::fresh(&ACLS).await;
         // Else everybody may change what is the cluster's.
@@ -269,7 +269,7 @@ fn a_topic_is_described_once_whatever_names_stand_beside_its_id() {
 
 /// CVE-2018-17196: one look at the request is not enough, as each batch may belong to a transaction.
 #[test]
-fn a_batch_in_a_transaction_of_nobody_spoils_its_request() {
+fn a_transactional_batch_without_a_transactional_id_fails_its_request() {
     actix_rt::System::new().block_on(async {
         let node = Node::fresh(&[]).await;
         node.ask(&create("t", 2, &[]), CREATE).await.expect("an answer");

@@ -96,7 +96,7 @@ fn set(kind: ResourceType, name: &str, key: &str, value: &str) -> IncrementalAlt
 }
 
 #[test]
-fn a_broker_passes_on_what_the_controller_must_answer() {
+fn a_broker_forwards_requests_for_the_controller() {
     actix_rt::System::new().block_on(async {
         let (controller, broker) = controller(&[]).await;
         let broker = broker().await;

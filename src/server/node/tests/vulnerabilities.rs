@@ -73,7 +73,7 @@ fn a_claimed_length_is_no_reason_to_reserve_memory() {
 
 /// CVE-2023-34455: a chunk of snappy that claims to be long, and one that claims to become long.
 #[test]
-fn a_packed_batch_gets_no_room_for_what_it_claims() {
+fn the_claimed_size_of_a_compressed_batch_reserves_no_memory() {
     actix_rt::System::new().block_on(async {
         let node = Node::fresh(&[]).await;
         node.ask(&create("t", 1, &[]), CREATE).await.expect("an answer");

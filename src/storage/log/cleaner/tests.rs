@@ -295,7 +295,7 @@ fn check_again(files: &MemoryFiles, model: &Model, synced: Offset, what: &str) {
 }
 
 #[test]
-fn a_damaged_batch_ends_the_work_and_its_segment_is_told() {
+fn a_damaged_batch_ends_the_work_and_its_segment_is_reported() {
     let files = memory();
     let options = OpenOptions { now: NOW, ..OpenOptions::default() };
     let mut log = open_with(&files, settings(), &options);
@@ -322,7 +322,7 @@ fn a_damaged_batch_ends_the_work_and_its_segment_is_told() {
 }
 
 #[test]
-fn what_the_cleaner_knows_of_aborted_transactions_is_not_read_again() {
+fn segments_keep_the_aborted_transactions_that_the_cleaner_found() {
     let files = memory();
     let mut log = reopen(&files, 0);
     let record = |id, sequence| {

@@ -70,7 +70,7 @@ fn one_file() -> (MemoryFiles, Arc<dyn File>, PathBuf) {
 }
 
 #[test]
-fn faults_do_what_they_say() {
+fn each_injected_fault_has_its_effect() {
     let (files, file, path) = one_file();
     files.fail_next(Call::Write, io::ErrorKind::TimedOut);
     assert_eq!(file.write_at(b"abc", 0).unwrap_err().kind(), io::ErrorKind::TimedOut);
@@ -89,7 +89,7 @@ fn faults_do_what_they_say() {
 }
 
 #[test]
-fn power_loss_keeps_what_was_synced() {
+fn power_loss_keeps_synced_bytes() {
     let (files, file, path) = one_file();
     files.create_dir(Path::new("/d")).unwrap();
     files.fsync_dir(Path::new("/")).unwrap();

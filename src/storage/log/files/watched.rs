@@ -293,7 +293,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_device_takes_its_directory_offline_and_whoever_it_is_that_finds_out() {
+    fn only_an_error_of_the_device_takes_its_directory_offline_from_any_call() {
         let memory = MemoryFiles::new();
         let dirs = [PathBuf::from("/one"), PathBuf::from("/one/more")];
         let failures = Failures::new(&dirs, &(Arc::new(memory.clone()) as Arc<dyn Files>));

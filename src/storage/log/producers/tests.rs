@@ -72,7 +72,7 @@ fn only_five_batches_are_known() {
 }
 
 #[test]
-fn what_is_not_written_is_not_known() {
+fn undone_batches_leave_no_producer_state() {
     let mut producers = Producers::default();
     stage(&mut producers, &header(1, 0, 0, 0, 1)).unwrap();
     producers.keep();
@@ -240,7 +240,7 @@ fn a_guard_opens_one_transaction() {
 }
 
 #[test]
-fn epochs_tell_transactions_apart() {
+fn epochs_separate_transactions() {
     let mut producers = Producers::default();
     let guard = producers.verify(&beginning(0, 0, true), 0).unwrap().unwrap();
     let batch = in_transaction(0, 0, 0);
@@ -298,7 +298,7 @@ fn a_marker_keeps_its_producer_known() {
 }
 
 #[test]
-fn a_marker_tells_the_epoch_of_its_coordinator() {
+fn a_marker_records_the_epoch_of_its_coordinator() {
     let mut producers = Producers::default();
     assert_eq!(producers.ended_by(1), NONE);
     end(&mut producers, 0, 0).unwrap();

@@ -9,7 +9,7 @@ use super::*;
 use crate::wire::records::TimestampType;
 
 #[test]
-fn what_is_appended_is_read() {
+fn appended_batches_can_be_read() {
     let files = memory();
     let mut log = open(&files, LogSettings::default());
     let mut appends: Vec<_> =
@@ -275,7 +275,7 @@ fn the_front_is_deleted() {
 }
 
 #[test]
-fn waiters_wake_for_what_they_wait_for() {
+fn each_waiter_wakes_when_its_watched_offset_moves() {
     let files = memory();
     let mut log = open(&files, LogSettings::default());
     let seen = Arc::new(parking_lot::Mutex::new(Vec::new()));
@@ -320,7 +320,7 @@ fn a_log_is_blank_until_something_would_be_lost_with_it() {
 }
 
 #[test]
-fn producers_are_told_before_consumers_are_woken() {
+fn producers_are_answered_before_consumers_are_woken() {
     let files = memory();
     let mut log = open(&files, LogSettings::default());
     let mut appends = pending([batch(1, 1, NOW)], Origin::Client);
@@ -338,7 +338,7 @@ fn producers_are_told_before_consumers_are_woken() {
 }
 
 #[test]
-fn followers_append_what_leaders_sent() {
+fn followers_append_the_batches_of_their_leader() {
     let files = memory();
     let mut leader = open(&files, small());
     for n in 0..30 {

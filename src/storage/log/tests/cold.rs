@@ -49,7 +49,7 @@ fn served(log: &Log) -> Result<Batches, (Batches, Error)> {
 }
 
 #[test]
-fn what_was_found_is_checked_once_and_what_was_appended_never() {
+fn batches_found_on_disk_are_checked_once_and_appended_ones_never() {
     let (files, batches) = closed();
     let mut log = reopened(&files);
     assert!(log.view().is_cold(0) && log.view().is_cold(BATCHES * 2 - 1));
@@ -64,7 +64,7 @@ fn what_was_found_is_checked_once_and_what_was_appended_never() {
 }
 
 #[test]
-fn nothing_that_was_flipped_is_served_and_the_rest_is() {
+fn batches_with_a_flipped_bit_are_refused_and_the_others_served() {
     let (files, batches) = closed();
     for (index, (base, bytes)) in batches.iter().enumerate() {
         let log = reopened(&files);
@@ -97,7 +97,7 @@ fn nothing_that_was_flipped_is_served_and_the_rest_is() {
 }
 
 #[test]
-fn who_begins_behind_the_damage_is_served() {
+fn a_read_that_begins_behind_the_damage_is_served() {
     let (files, batches) = closed();
     let path = dir().join(names::file(0, names::LOG));
     files.flip_bit(&path, 8 * 70).unwrap();

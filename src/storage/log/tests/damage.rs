@@ -123,7 +123,7 @@ fn aborted_transactions_outlive_the_damage_of_their_index() {
 }
 
 #[test]
-fn a_log_directory_says_what_is_damaged() {
+fn a_log_directory_opens_with_damaged_files_or_names_the_damaged_one() {
     let files = MemoryFiles::new();
     let path = PathBuf::from("/a");
     files.create_dir(&path).unwrap();

@@ -288,7 +288,7 @@ fn a_forged_batch_is_not_served_and_those_before_it_are() {
 }
 
 #[test]
-fn keys_that_a_power_loss_takes_take_only_what_was_not_synced() {
+fn keys_lost_in_a_power_loss_cost_only_unsynced_records() {
     for seed in 0..200 {
         let files = memory();
         let mut log = open(&files, settings(Some("one")));

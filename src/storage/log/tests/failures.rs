@@ -13,7 +13,7 @@ fn recovered(files: &MemoryFiles, recovery_point: Offset) -> Log {
 }
 
 #[test]
-fn what_a_flush_that_never_ran_was_to_sync_is_synced_by_the_next() {
+fn the_next_flush_syncs_the_files_of_a_flush_that_never_ran() {
     for first_runs_late in [false, true] {
         let files = memory();
         let mut log = open(&files, small());
@@ -128,7 +128,7 @@ fn a_log_that_cannot_begin_anew_has_failed() {
 }
 
 #[test]
-fn epochs_of_what_was_not_written_are_forgotten() {
+fn epochs_of_batches_that_were_not_written_are_forgotten() {
     let files = memory();
     let mut log = open(&files, LogSettings::default());
     log.append_as_follower(&sent(0, 4, 10), -1, NOW).unwrap();
@@ -177,7 +177,7 @@ fn a_want_of_descriptors_leaves_the_log_as_it_was() {
 }
 
 #[test]
-fn what_a_life_before_has_not_synced_is_synced_with_what_it_found() {
+fn a_flush_after_recovery_syncs_the_files_left_unsynced_before() {
     let files = memory();
     let mut log = open(&files, small());
     append(&mut log, producer_batch(7, 0, 0, 1, true)).unwrap();
@@ -392,7 +392,7 @@ fn the_times_that_a_check_has_made_anew_are_kept() {
 }
 
 #[test]
-fn what_a_failed_sync_has_lost_is_written_again_before_it_counts_as_synced() {
+fn bytes_lost_by_a_failed_sync_are_written_again_before_they_count_as_synced() {
     let files = memory();
     let mut log = open(&files, small());
     for _ in 0..20 {

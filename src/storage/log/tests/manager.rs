@@ -104,7 +104,7 @@ fn a_failed_directory_is_offline_alone() {
 }
 
 #[test]
-fn new_partitions_stay_away_from_what_is_cordoned() {
+fn new_partitions_avoid_cordoned_directories() {
     let manager = manager(&MemoryFiles::new());
     let picked = |cordoned: &[&str]| {
         manager.pick_dir(&[7, 0], |dir| cordoned.iter().any(|one| Path::new(one) == dir))

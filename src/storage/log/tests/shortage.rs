@@ -46,7 +46,7 @@ fn a_sync_that_finds_no_room_is_repeated_and_loses_nothing() {
 }
 
 #[test]
-fn a_flush_repeats_itself_what_an_earlier_one_had_no_room_for() {
+fn a_flush_that_failed_on_a_full_disk_can_be_repeated() {
     let files = memory();
     let mut log = open(&files, small());
     append(&mut log, batch(1, 10, NOW)).unwrap();

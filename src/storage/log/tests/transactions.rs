@@ -57,7 +57,7 @@ fn transactions_hold_the_stable_offset_back() {
 }
 
 #[test]
-fn the_time_of_an_open_transaction_is_told() {
+fn the_view_has_the_time_of_the_oldest_open_transaction() {
     let files = memory();
     let mut log = open(&files, LogSettings::default());
     two_transactions(&mut log);
@@ -128,7 +128,7 @@ fn a_producer_of_old_records_is_known_after_a_start() {
 }
 
 #[test]
-fn nobody_begins_a_transaction_unvouched() {
+fn a_transaction_does_not_begin_without_a_voucher() {
     let files = memory();
     let mut log = open(&files, LogSettings::default());
     let mut appends = [PendingAppend {
@@ -174,7 +174,7 @@ fn truncation_takes_transactions_back() {
 }
 
 #[test]
-fn what_was_read_is_told_of_though_its_segment_is_given_up() {
+fn a_read_keeps_its_aborted_transactions_after_its_segment_is_deleted() {
     let closed = OpenOptions { clean_shutdown: true, now: NOW, ..OpenOptions::default() };
     for rests in [false, true] {
         let files = memory();

@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused() {
+    fn incomplete_or_contradictory_options_are_refused() {
         for (line, says_so) in [
             ("--topic t", "You must specify one of: --allow-principal"),
             ("--allow-principal User:a", "You must provide at least one resource"),

@@ -484,7 +484,7 @@ mod tests {
     }
 
     #[test]
-    fn progress_counts_what_new_replicas_lack() {
+    fn progress_counts_the_bytes_that_new_replicas_lack() {
         let place = TopicPartition::new("t", 0);
         let moving =
             state::Moving { replicas: vec![3, 4, 1], adding: vec![3, 4], removing: vec![1] };

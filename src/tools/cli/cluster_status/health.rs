@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_lacking_is_named_with_its_reason() {
+    fn each_degraded_partition_and_broker_is_named_with_its_reason() {
         assert_eq!(after(|_| (), "cluster"), (Level::Well, "cluster c: well".to_owned()));
         let (level, line) =
             after(|seen| seen.topics[0].partitions[1].isr_nodes = vec![1, 2], "t-1");
@@ -463,7 +463,7 @@ mod tests {
     }
 
     #[test]
-    fn silent_controllers_are_told_from_those_that_follow() {
+    fn silent_controllers_degrade_the_cluster() {
         let silent = |seen: &mut Seen| {
             let voters = &mut seen.quorum.as_mut().expect("it is there").current_voters;
             voters[2].last_fetch_timestamp = 50_000;

@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn where_to_begin() {
+    fn options_select_the_start_offset_and_the_group() {
         let options =
             |line: &str| match parse(&format!("--bootstrap-server 127.0.0.1:1 --topic t {line}")) {
                 Ok(options) => options,

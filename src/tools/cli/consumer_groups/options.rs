@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn what_goes_together() {
+    fn valid_options_select_their_action() {
         assert_eq!(parse("--list --state"), Ok(Action::List));
         assert_eq!(parse("--describe --all-groups --members"), Ok(Action::Describe));
         assert_eq!(
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not() {
+    fn conflicting_or_missing_options_are_refused() {
         let says = |line: &str| match parse(line) {
             Err(Stop::Usage(text)) => text,
             Err(Stop::Throw(thrown)) => thrown.line(),

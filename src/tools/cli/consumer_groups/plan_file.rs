@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_can_be_read() {
+    fn lines_of_a_plan_survive_a_round_trip() {
         let long = "a-topic-with-a-name-of-its-own";
         for (group, topic, written) in [
             (None, "t", "t,0,4\n".to_owned()),

@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn offsets_beyond_a_partition_are_told() {
+    fn offsets_beyond_a_partition_are_clamped_with_a_warning() {
         let told = |offset| beyond(&TopicPartition::new("t", 0), offset, (5, 9));
         assert_eq!((told(5), told(9)), (None, None));
         let (bound, why) = told(4).expect("it was deleted");

@@ -97,7 +97,7 @@ fn a_log_is_printed() {
 }
 
 #[test]
-fn damage_is_told() {
+fn damaged_batches_are_reported() {
     let dir = tempfile::tempdir().unwrap();
     let file = log(dir.path());
     let mut bytes = std::fs::read(&file).unwrap();
@@ -269,7 +269,7 @@ fn internal_records_are_decoded() {
 }
 
 #[test]
-fn encrypted_records_are_shown_to_those_who_have_the_master_key() {
+fn encrypted_records_are_shown_only_with_the_master_key() {
     let dir = tempfile::tempdir().unwrap();
     let keys = write(dir.path(), "keys", format!("one = {}", "01".repeat(32)).as_bytes());
     let master_keys = MasterKeys::of(Arc::new(KeyFile::open(Path::new(&keys)).unwrap()));

@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn idempotence_and_what_contradicts_it() {
+    fn idempotence_is_the_default_and_conflicting_settings_are_refused() {
         let is_idempotent = |text| settings(text).map(|settings| settings.idempotent);
         for text in ["", "enable.idempotence=TRUE", "transactional.id=t"] {
             assert_eq!(is_idempotent(text), Ok(true), "{text}");

@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_goes_together() {
+    fn options_must_fit_their_action() {
         let says = |line: &str| {
             let args: Vec<_> = line.split_whitespace().map(str::to_owned).collect();
             match parse(&super::super::USAGE, &args) {

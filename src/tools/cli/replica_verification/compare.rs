@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn as_far_as_all_have_it_and_no_farther_than_the_high_watermark() {
+    fn replicas_are_compared_up_to_the_shortest_and_the_high_watermark() {
         let (one, two) = (batch(0, b"a"), batch(1, b"b"));
         let both = [one.clone(), two.clone()];
         assert_eq!(outcome(&copies([&both, &both], 2)), (Ok(2), vec![]));
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn what_differs_is_told() {
+    fn differing_checksums_and_offsets_are_reported() {
         let (told, lines) = outcome(&copies([&[batch(0, b"a")], &[batch(0, b"b")]], 1));
         assert_eq!(told, Ok(1));
         assert!(

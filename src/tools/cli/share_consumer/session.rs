@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn later_fetches_tell_what_has_changed() {
+    fn later_fetches_name_only_changed_partitions() {
         let mut session = Session::default();
         assert_eq!(next(&mut session, &[0, 1]), (0, vec![(0, 0), (1, 0)], vec![]));
         assert_eq!(next(&mut session, &[0, 1]), (1, vec![], vec![]));

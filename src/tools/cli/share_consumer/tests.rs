@@ -231,7 +231,7 @@ fn acknowledgements_go_out_with_the_next_fetch_and_at_the_end() {
 }
 
 #[test]
-fn a_commit_tells_what_has_become_of_records() {
+fn a_commit_reports_the_outcome_of_acknowledgements() {
     run(async {
         let (mut consumer, _) = start().await;
         let (all, _) = next(&mut consumer).await;

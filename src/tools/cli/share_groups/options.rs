@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_goes_together() {
+    fn options_must_fit_their_action() {
         let says = |line: &str| {
             let line = format!("--bootstrap-server x {line}");
             let args: Vec<_> = line.split_whitespace().map(str::to_owned).collect();

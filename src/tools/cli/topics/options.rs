@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn one_action() {
+    fn exactly_one_action_is_required() {
         assert_eq!(parse("--bootstrap-server x --create --topic t"), Ok(Action::Create));
         let complaint = "Command must include exactly one action: --list, --describe, --create, --alter or --delete";
         for line in ["--bootstrap-server x --topic t", "--create --delete --topic t"] {
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_go_together() {
+    fn conflicting_or_missing_options_are_refused() {
         let says = |line: &str| match parse(&format!("--bootstrap-server x {line}")) {
             Err(Stop::Usage(text)) => text,
             other => panic!("{other:?}"),

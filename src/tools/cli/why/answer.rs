@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn equal_causes_are_told_once() {
+    fn equal_causes_are_merged() {
         let cause = |seen: &str| Cause::new("broker 3 is down").seen(seen).next("start it");
         let answer = Answer::new("t lacks replicas").because(cause("t-0")).because(cause("t-1"));
         assert_eq!(

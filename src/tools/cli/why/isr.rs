@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn each_cause_is_told_from_the_others() {
+    fn each_cause_has_its_own_explanation() {
         assert_eq!(told(|_| ()), "broker 3 catches up");
         assert_eq!(told(|one| one.is_new = true), "broker 3 gets its copy");
         assert_eq!(told(|one| one.serves = false), "broker 3 does not serve");
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_missing_record_says_since_when() {
+    fn the_first_missing_record_dates_the_lag() {
         let missing = Missing {
             serves: true,
             behind: Some([9, 9]),

@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn each_cause_is_told_from_the_others() {
+    fn each_cause_has_its_own_explanation() {
         assert_eq!(told(|_, _| ()), "app at 10.0.0.7 catches up");
         assert_eq!(
             told(|_, one| one.end = [800, 900]),

@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_held() {
+    fn no_cause_is_named_without_an_open_transaction() {
         assert!(told(|facts, _, _| facts.stable = 30).0.is_empty());
         assert!(told(|_, open, _| open.start = -1).0.contains("has just ended"));
     }

@@ -37,7 +37,7 @@ fn owned(clients: &mut [Client], shard: &mut Shard) -> usize {
 }
 
 #[test]
-fn nobody_is_given_what_the_next_to_leave_would_give_back() {
+fn the_assignment_waits_while_members_leave_one_after_another() {
     let (mut shard, mut clients) = group(6);
     for left in 1..=3 {
         leave(&mut shard, &mut clients);
@@ -59,7 +59,7 @@ fn nobody_is_given_what_the_next_to_leave_would_give_back() {
 }
 
 #[test]
-fn who_comes_back_alone_does_not_wait() {
+fn the_first_member_of_an_emptied_group_does_not_wait() {
     let (mut shard, mut clients) = group(2);
     leave(&mut shard, &mut clients);
     leave(&mut shard, &mut clients);
