@@ -5,7 +5,7 @@
 //! ends the actor; its successor opens the files anew, and leads in a new epoch.
 //!
 //! A full disk is waited for: nothing of the metadata log may be refused once it has an offset. A follower fetches
-//! again what it has no room for, and goes on with the rest. A voter that cannot write its vote gives none: it opens
+//! again the records it had no room for, and goes on with the rest. A voter that cannot write its vote gives none: it opens
 //! its files anew, which brings back the last state that is on the disk.
 
 use std::collections::BTreeMap;
@@ -37,7 +37,7 @@ use crate::random::Random;
 use crate::supervision::{Child, DeathWatch, Stop};
 use crate::types::{Millis, Offset};
 
-/// How long what is to be written waits for room on the disk, or for descriptors, before it is tried again.
+/// The pause before a write is repeated that found no room on the disk, or no file descriptor.
 pub(super) const SHORTAGE_RETRY: Duration = Duration::from_millis(500);
 
 /// How long a node that stops waits until the other voters know that it leads no longer.
@@ -52,7 +52,7 @@ pub struct QuorumSpec {
     pub cluster_id: String,
     /// `controller.quorum.voters`, if set: see [`VoterSet::fixed`].
     pub fixed_voters: Option<VoterSet>,
-    /// Where this node is reached as a controller, if it is one.
+    /// The addresses of this node as a controller, if it is one.
     pub endpoints: Vec<Endpoint>,
     /// Whether no operator has configured the name by which others reach it.
     pub is_host_guessed: bool,
@@ -64,7 +64,7 @@ pub struct QuorumSpec {
     pub files: Arc<dyn Files>,
     /// Open files and loaded indexes, shared with the partitions.
     pub cache: Arc<Cache>,
-    /// How the files are kept.
+    /// The settings of the log and its snapshots.
     pub store: StoreSettings,
     /// `controller.quorum.fetch.timeout.ms`.
     pub fetch_timeout_ms: Millis,
@@ -78,7 +78,7 @@ pub struct QuorumSpec {
     pub request_timeout_ms: Millis,
     /// `controller.quorum.auto.join.enable`.
     pub auto_join: bool,
-    /// The way to other nodes.
+    /// The connections to other nodes.
     pub peers: Arc<dyn Peers>,
     /// The backup of the latest snapshot, if one is kept.
     pub backup: Option<SnapshotBackup>,
@@ -101,18 +101,18 @@ pub struct QuorumActor {
     pub(super) core: Option<Core>,
     pub(super) subscribers: BTreeMap<String, Subscriber>,
     next_ticket: u64,
-    /// A flush is notified, or waits for what is short.
+    /// Whether a `Flush` is on its way, or waits for room on the disk or a file descriptor.
     pub(super) flush_due: bool,
     /// Since when the log waits for its disk: for room, for descriptors, or for a sync.
     pub(super) stalled_since: Option<Millis>,
     pub(super) syncing: bool,
     pub(super) tell_due: bool,
-    /// When the next tick comes.
+    /// The time and the timer of the next tick.
     wake: Option<(Millis, SpawnHandle)>,
-    /// An election state waits for room.
+    /// The timer that repeats the write of an election state on a full disk.
     pub(super) state_due: Option<SpawnHandle>,
     pub(super) snapshotting: bool,
-    /// How many voters have not answered yet that this node leads no longer.
+    /// The number of voters that have not yet acknowledged this node's resignation.
     pub(super) farewells: usize,
     pub(super) is_stopping: bool,
     pub(super) following: Following,
@@ -159,7 +159,7 @@ impl QuorumActor {
         }
     }
 
-    /// The time for what is written; the machine reckons by the monotonic one.
+    /// The wall clock's time, for timestamps of records. The machine uses the monotonic clock.
     pub(super) fn now(&self) -> Millis {
         self.spec.clock.now()
     }
@@ -184,8 +184,8 @@ impl QuorumActor {
         }
         let leads = voters.is_only(spec.me) && lost.offset == 0;
         if !leads {
-            // The position of a voter's fetch promises the leader that the log before it is on the disk. And what is
-            // not synced does not count as committed here: subscribers would wait for the next record.
+            // The position of a voter's fetch promises the leader that the log before it is on the disk. And records
+            // that are not synced do not count as committed here: subscribers would wait for the next record.
             shape.synced = store.flush(now)?;
         }
         let settings = Settings {
@@ -396,7 +396,7 @@ impl QuorumActor {
         self.next_ticket
     }
 
-    /// Sees to it that a tick comes when the machine next wants one. A tick that comes too early only looks again.
+    /// Sets a timer for the machine's next deadline. A tick that comes too early only looks again.
     fn wake(&mut self, ctx: &mut Context<Self>) {
         let Some(at) = self.core.as_ref().and_then(|core| core.machine.next_wake()) else { return };
         if self.wake.as_ref().is_some_and(|(due, _)| *due <= at) {

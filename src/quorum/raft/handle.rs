@@ -1,6 +1,6 @@
 //! The way to the quorum of this process: a handle that survives restarts of the actor, and the messages it sends.
 //!
-//! Leader, voters, high watermark and the log's view are shared values that are read without a message. Only what needs
+//! Leader, voters, high watermark and the log's view are shared values that are read without a message. Only requests that need
 //! a decision goes to the actor: proposals, fetches of other nodes, elections.
 
 use std::collections::BTreeMap;
@@ -36,26 +36,26 @@ use crate::types::{LeaderEpoch, Millis, NONE, NodeId, Offset};
 /// How many messages may wait for the quorum's actor.
 pub const MAILBOX: usize = 4_096;
 
-/// Where a proposal's answer goes: the offset of its last record once that is committed.
+/// The receiver of a proposal's answer: the offset of its last record once that is committed.
 pub type ProposalAnswer = oneshot::Receiver<Result<Offset, ErrorCode>>;
 
 /// A subscription to the committed log.
 #[derive(Clone)]
 pub(super) struct Subscription {
     pub(super) port: Port<QuorumEvent>,
-    /// Which subscription under this name it is: another begins again.
+    /// The number of this subscription under its name. A new number begins again with the loaded state.
     pub(super) life: u64,
 }
 
 /// The values that handle and actor share.
 pub(super) struct Shared {
     pub(super) actor: Handle<QuorumActor>,
-    /// As the machine published it last.
+    /// The leader and its epoch, as the machine published them last.
     pub(super) leader: ArcSwap<LeaderAndEpoch>,
-    /// The log of the latest life; none before the first has opened it.
+    /// The log that the actor opened last; none before it has opened one.
     pub(super) view: ArcSwapOption<PartitionView>,
     pub(super) voters: ArcSwap<VoterSet>,
-    /// While this node leads with fixed voters: the same with all that the voters have told of themselves.
+    /// The fixed voters with the details that they have reported about themselves, while this node leads.
     pub(super) known_voters: ArcSwapOption<VoterSet>,
     /// The role's name.
     pub(super) role: ArcSwap<&'static str>,
@@ -65,9 +65,9 @@ pub(super) struct Shared {
     pub(super) listener: OnceLock<String>,
     /// The addresses of nodes, as other nodes have named them.
     pub(super) addresses: Mutex<BTreeMap<NodeId, (String, u16)>>,
-    /// −1 before anything is known to be committed.
+    /// The high watermark; −1 before any record is known to be committed.
     pub(super) high_watermark: AtomicI64,
-    /// While this node leads: the first offset of its epoch. Else −1.
+    /// The first offset of the epoch in which this node leads; −1 if it does not lead.
     epoch_start: AtomicI64,
     /// The subscriptions by name; they outlive the actor.
     pub(super) subscriptions: Mutex<BTreeMap<String, Subscription>>,
@@ -123,16 +123,16 @@ pub(super) struct Subscribed;
 /// The node will stop soon.
 pub(super) struct Resign;
 
-/// A replica goes on at this position.
+/// The position of a replica's next fetch.
 pub(super) struct Progressed {
     pub(super) query: LogQuery,
     pub(super) answer: oneshot::Sender<Result<Compared, ErrorCode>>,
 }
 
-/// The replicas and their progress are wanted.
+/// A request for the replicas and their progress.
 pub(super) struct Describe(pub(super) oneshot::Sender<Result<Description, ErrorCode>>);
 
-/// The latest snapshot is wanted, if there is one.
+/// A request for the id of the latest snapshot.
 pub(super) struct LatestSnapshot(pub(super) oneshot::Sender<Option<OffsetAndEpoch>>);
 
 /// An image of the committed metadata, to be written as a snapshot.
@@ -180,7 +180,7 @@ pub struct Description {
     pub high_watermark: Offset,
     /// The replicas.
     pub replicas: Described,
-    /// Where the voters listen.
+    /// The voters and their addresses.
     pub voters: VoterSet,
 }
 
@@ -189,15 +189,15 @@ pub struct Description {
 pub struct LogQuery {
     /// The replica that fetches; none for one that is not counted.
     pub replica: Option<ReplicaKey>,
-    /// The epoch it follows.
+    /// The epoch of the leader that the replica follows.
     pub epoch: LeaderEpoch,
-    /// Where it goes on.
+    /// The end of the replica's log.
     pub position: OffsetAndEpoch,
     /// The high watermark that it knows (KIP-1166); −1 for none, and the greatest offset if it does not say.
     pub high_watermark: Offset,
-    /// How much it takes, in bytes; the first batch comes whole.
+    /// The size limit of the response; the first batch comes whole.
     pub max_bytes: usize,
-    /// How long it waits for something new.
+    /// The longest wait for new records or a new high watermark.
     pub max_wait_ms: Millis,
 }
 
@@ -219,9 +219,9 @@ pub struct LogAnswer {
 pub enum FetchOutcome {
     /// These batches, possibly none.
     Records(FetchData),
-    /// It must cut its log to here first.
+    /// The replica must truncate its log to this position first.
     Diverging(OffsetAndEpoch),
-    /// It must fetch this snapshot first.
+    /// The replica must fetch this snapshot first.
     Snapshot(OffsetAndEpoch),
 }
 
@@ -232,18 +232,18 @@ pub struct SnapshotQuery {
     pub replica: Option<ReplicaKey>,
     /// The epoch of the leader that is asked.
     pub epoch: LeaderEpoch,
-    /// Which snapshot.
+    /// The id of the snapshot.
     pub snapshot: OffsetAndEpoch,
-    /// From where, in bytes.
+    /// The position of the first byte.
     pub position: u64,
-    /// How much, in bytes.
+    /// The size limit of the part.
     pub max_bytes: usize,
 }
 
 /// A part of a snapshot.
 #[derive(Clone, Debug)]
 pub struct SnapshotPart {
-    /// The size of the whole, in bytes.
+    /// The size of the whole snapshot, in bytes.
     pub size: u64,
     /// The part.
     pub bytes: Bytes,
@@ -286,7 +286,7 @@ impl Quorum {
         let _ = self.0.listener.set(listener);
     }
 
-    /// Where the leader listens, if this node knows: host and port of a controller listener.
+    /// The host and port of the leader's controller listener, if this node knows them.
     pub fn leader_address(&self) -> Option<(String, u16)> {
         let leader_id = self.leader_and_epoch().leader_id?;
         if let Some(address) = self.0.addresses.lock().get(&leader_id) {
@@ -335,7 +335,7 @@ impl Quorum {
         self.metrics().set_vote(voted.or(state.leader_id.filter(|id| *id == me)).unwrap_or(NONE));
     }
 
-    /// The numbers of this node's part in the quorum.
+    /// The metrics of this node's part in the quorum.
     pub fn metrics(&self) -> &QuorumMetrics {
         &self.0.metrics
     }
@@ -345,8 +345,8 @@ impl Quorum {
         self.0.high_watermark.load(Ordering::Acquire)
     }
 
-    /// The high watermark for other nodes. A new leader has none until a record of its own epoch is committed: what it
-    /// knew before may be less than they know, and it can change no voters yet.
+    /// The high watermark for other nodes. A new leader has none until a record of its own epoch is committed: its
+    /// earlier one may be lower than theirs, and it can change no voters yet.
     fn told_high_watermark(&self) -> Offset {
         let committed = self.high_watermark();
         if committed > self.0.epoch_start.load(Ordering::Acquire) { committed } else { -1 }
@@ -358,7 +358,7 @@ impl Quorum {
     }
 
     /// Tells `port` of the committed log, from a loaded state on, for as long as the process lives. Subscribing again
-    /// under the same name begins again with the state: what a restarted actor does.
+    /// under the same name begins again with the state, as a restarted actor needs.
     pub fn subscribe(&self, name: &str, port: Port<QuorumEvent>) {
         let mut subscriptions = self.0.subscriptions.lock();
         let life = subscriptions.get(name).map_or(0, |old| old.life + 1);
@@ -372,7 +372,7 @@ impl Quorum {
     /// that. Returns at once; the receiver learns of the commit. Proposals take effect in their order.
     ///
     /// Errors: `NOT_CONTROLLER` (another leads, the offset is another, the quorum is overloaded or restarting: begin
-    /// again from a loaded state), `INVALID_REQUEST` for nothing, `UNKNOWN_SERVER_ERROR` for what cannot be encoded.
+    /// again from a loaded state), `INVALID_REQUEST` (no records), `UNKNOWN_SERVER_ERROR` (encoding has failed).
     pub fn propose(
         &self,
         epoch: LeaderEpoch,
@@ -388,7 +388,7 @@ impl Quorum {
         answered
     }
 
-    /// Has another voter lead, if there is one. For a node that will stop soon and still answers.
+    /// Hands the leadership to another voter, if there is one. For a node that will stop soon and still answers.
     pub fn resign(&self) {
         // Lost while the actor is down: then this node does not lead.
         let _ = self.0.actor.try_send(Resign);
@@ -477,7 +477,7 @@ impl Quorum {
 
     /// Serves a part of a snapshot.
     ///
-    /// Errors: `SNAPSHOT_NOT_FOUND`, `POSITION_OUT_OF_RANGE`, what is wrong with the epoch, `KAFKA_STORAGE_ERROR`.
+    /// Errors: `SNAPSHOT_NOT_FOUND`, `POSITION_OUT_OF_RANGE`, the errors of a wrong epoch, `KAFKA_STORAGE_ERROR`.
     pub async fn fetch_snapshot(&self, query: SnapshotQuery) -> Result<SnapshotPart, ErrorCode> {
         self.ask(|answer| ReadSnapshot { query, answer }).await?
     }
@@ -502,7 +502,7 @@ fn read(view: &PartitionView, query: LogQuery) -> Result<FetchOutcome, ErrorCode
 }
 
 /// Waits until the high watermark passes `committed`, the log's end passes `end` if that is given, or the partition is
-/// no longer what it was.
+/// changed in another way.
 async fn moved_beyond(view: &Arc<PartitionView>, committed: Offset, end: Option<Offset>) {
     let mut guards = Vec::new();
     let has_moved =

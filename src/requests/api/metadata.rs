@@ -52,7 +52,7 @@ pub(crate) async fn handle(call: Call, request: MetadataRequest) -> MetadataResp
     if request.include_topic_authorized_operations {
         let denied = permissions::METADATA.error.code();
         for topic in topics.iter_mut().filter(|topic| topic.error_code != denied) {
-            // Who may see a topic learns what else is allowed, even before the topic exists.
+            // A client that may describe a topic gets its authorized operations, even before the topic exists.
             if let Some(name) = topic.name.as_deref() {
                 topic.topic_authorized_operations = call.operations(ResourceType::Topic, name);
             }

@@ -48,7 +48,7 @@ fn responses_that_are_owed_are_sent_before_a_connection_is_closed() {
         let check = move || {
             for good in [produce, metadata] {
                 for bad in [unknown_api, negative_length] {
-                    // What comes behind the bad request stays unread until the connection is closed.
+                    // The bytes behind the bad request stay unread until the connection is closed.
                     let all = [&good, bad, &[0; 300_000]].concat();
                     assert_eq!(responses(&address, &all, false), [1, 2, 3], "{bad:?}");
                 }

@@ -138,7 +138,7 @@ impl Table {
     }
 }
 
-/// What the file says of the log's latest encryption.
+/// The log's latest encryption, as the file records it.
 #[derive(Debug)]
 pub(in crate::log) struct LastKeys {
     /// The master key of the newest data key.
