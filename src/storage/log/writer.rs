@@ -481,6 +481,8 @@ impl Log {
         let dir = self.dir();
         for segment in segments {
             paths.extend(segment.mark_deleted()?);
+            // Its open file would keep its room until the next sync.
+            self.unsynced.indexes.retain(|_, (_, unsynced)| !Arc::ptr_eq(unsynced, segment));
             if self.snapshots.remove(&segment.base_offset()) {
                 let name = names::file(segment.base_offset(), names::SNAPSHOT);
                 let target = dir.join(format!("{name}{}", names::DELETED));

@@ -261,3 +261,15 @@ fn files_with_unsynced_records_stay_open_while_others_can_be_closed() {
         .into();
     assert!(more.iter().filter(|log| is_open(log)).count() <= 4);
 }
+
+#[test]
+fn a_deleted_segment_does_not_stay_open_until_the_next_sync() {
+    let mut log = open(&memory(), small());
+    append(&mut log, batch(1, 10, NOW)).unwrap();
+    let segment = Arc::downgrade(&log.view().segments()[0]);
+    log.roll(None, NOW).unwrap();
+    log.set_high_watermark(1);
+    log.delete_records(1).unwrap();
+    assert_eq!(log.retain(NOW).unwrap().segments, 1);
+    assert!(segment.upgrade().is_none(), "its file would keep its room");
+}
