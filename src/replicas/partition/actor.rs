@@ -99,8 +99,8 @@ pub(super) struct PartitionActor {
     pub(super) state: State,
     /// Whether the last attempt to open the log has failed. A first error of the disk may pass.
     pub(super) has_failed_to_open: bool,
-    /// Whether the last write has failed.
-    has_failed_to_write: bool,
+    /// The end of the log when a write last failed.
+    failed_write_at: Option<Offset>,
     /// Appends that are written and wait for other replicas.
     pub(super) uncommitted: Uncommitted,
     /// Groups that are written and wait for a sync.
@@ -162,7 +162,7 @@ impl PartitionActor {
             spec,
             state: State::AtRest,
             has_failed_to_open: false,
-            has_failed_to_write: false,
+            failed_write_at: None,
             uncommitted: Uncommitted::default(),
             unsynced: Vec::new(),
             syncing: false,
@@ -230,8 +230,10 @@ impl PartitionActor {
         crate::faults::pass("append", &self.spec.replica.name.topic);
         // Without appends the log must not note an epoch that this node may not lead.
         if !group.is_empty() {
-            let error = log.append_as_leader(&mut group, epoch, now).err();
-            note_write(&mut self.has_failed_to_write, &self.spec.replica, error.as_ref());
+            let written = log.append_as_leader(&mut group, epoch, now);
+            if let Err(error) = written {
+                log_failed_write(&mut self.failed_write_at, log, &error);
+            }
         }
         let result = |append: PendingAppend| {
             append.result.unwrap_or(Err(ErrorCode::KafkaStorageError.into()))
@@ -258,11 +260,11 @@ impl PartitionActor {
     }
 }
 
-/// Logs a failed write. Producers try again many times a second, so a shortage that lasts is logged once.
-fn note_write(has_failed: &mut bool, replica: &Replica, error: Option<&Error>) {
-    let has_failed_before = std::mem::replace(has_failed, error.is_some());
-    if let Some(error) = error.filter(|error| !has_failed_before || !error.is_shortage()) {
-        tracing::error!(partition = %replica.name, %error, "the log cannot be written to");
+/// Producers try again many times a second, so a shortage is logged once until the log has grown.
+fn log_failed_write(failed_at: &mut Option<Offset>, log: &Log, error: &Error) {
+    let end = log.log_end_offset();
+    if failed_at.replace(end) != Some(end) || !error.is_shortage() {
+        tracing::error!(partition = %log.topic_partition(), %error, "the log cannot be written to");
     }
 }
 
