@@ -123,6 +123,7 @@ impl Files for MemoryFiles {
         if state.names.get(parent) != Some(&Name::Dir) {
             return Err(io::ErrorKind::NotFound.into());
         }
+        state.spring(Call::Create, path);
         let id = match state.file(path) {
             Ok(id) => {
                 if state.change(Call::Create)? {
@@ -151,6 +152,7 @@ impl Files for MemoryFiles {
         if !state.names.contains_key(from) {
             return Err(io::ErrorKind::NotFound.into());
         }
+        state.spring(Call::Rename, from);
         state.rename(Call::Rename, Renaming::Move(from.to_owned(), to.to_owned()))
     }
 
@@ -167,6 +169,7 @@ impl Files for MemoryFiles {
         above.reverse();
         for dir in above {
             if !state.names.contains_key(dir) {
+                state.spring(Call::Create, dir);
                 state.rename(Call::Create, Renaming::Put(dir.to_owned(), Name::Dir))?;
             }
         }

@@ -74,6 +74,15 @@ impl Node {
     }
 }
 
+/// A crash that waits for a call with a certain path.
+#[derive(Clone, Copy, Debug)]
+struct Trap {
+    call: Call,
+    is_it: fn(&Path) -> bool,
+    /// The changes that succeed from that call on.
+    changes: u64,
+}
+
 #[derive(Clone, Debug, Default)]
 struct State {
     nodes: HashMap<u64, Node>,
@@ -86,6 +95,7 @@ struct State {
     /// The process dies in the call after so many changes: half of that call is done, and every later one fails.
     crash_at: Option<u64>,
     crashed: bool,
+    trap: Option<Trap>,
     /// For each kind of call, how many more succeed before one fails, and the error.
     fail_next: HashMap<Call, (usize, Arc<io::Error>)>,
     /// Every call below this path fails as on a broken device.
@@ -133,6 +143,13 @@ impl State {
         }
         self.crashed = self.crash_at.is_some_and(|at| self.changes > at);
         Ok(self.crashed)
+    }
+
+    /// Begins to count down to the crash, if the trap waits for this call.
+    fn spring(&mut self, call: Call, path: &Path) {
+        if let Some(trap) = self.trap.take_if(|trap| trap.call == call && (trap.is_it)(path)) {
+            self.crash_at = Some(self.changes + trap.changes);
+        }
     }
 
     /// A copy without faults, and without files that have no name any more.
@@ -251,6 +268,27 @@ impl MemoryFiles {
     /// Lets the process die in the middle of the call after `changes` changes in all. Every later call fails.
     pub fn crash_at(&self, changes: u64) {
         self.0.lock().crash_at = Some(changes);
+    }
+
+    /// The same after `changes` changes, counted from the next creation of a file or directory whose path `is_it`.
+    pub fn crash_after_creating(&self, is_it: fn(&Path) -> bool, changes: u64) {
+        self.0.lock().trap = Some(Trap { call: Call::Create, is_it, changes });
+    }
+
+    /// The same, counted from the next renaming of such a path.
+    pub fn crash_after_renaming(&self, is_it: fn(&Path) -> bool, changes: u64) {
+        self.0.lock().trap = Some(Trap { call: Call::Rename, is_it, changes });
+    }
+
+    /// Whether the process has died.
+    pub fn has_crashed(&self) -> bool {
+        self.0.lock().crashed
+    }
+
+    /// Removes a crash that has not happened yet.
+    pub fn forget_crash(&self) {
+        let mut state = self.0.lock();
+        (state.trap, state.crash_at) = (None, None);
     }
 
     /// Lets the next `call` fail with `error`, without effect.
