@@ -7,13 +7,14 @@ use tracing_subscriber::EnvFilter;
 
 use super::{complain, say};
 use crate::faults::PLANTED;
-use crate::sim::{Finding, Plan, run as simulate};
+use crate::sim::{Counts, Finding, Plan, run as simulate};
 
 pub(super) const USAGE: &str = "\
 usage: vltava sim [--seed N] [--seeds N] [--steps N] [--jobs N] [--verbose]
 
 Simulates whole clusters in memory: machines, networks and disks that fail, and clients that must not notice. A seed
-repeats a run. Prints what is wrong, and exits with 1 if there is anything.
+repeats a run. Prints what is wrong, and exits with 1 if there is anything. Also prints how often things have happened
+in the runs without findings.
 
   --seed N       the first seed (default: 0)
   --seeds N      the number of runs, with one seed after the other (default: 1)
@@ -49,22 +50,25 @@ pub(super) fn run(arguments: &[String]) -> i32 {
         log.without_time().with_ansi(false).with_writer(std::io::stderr).init();
     }
     let (next, findings) = (AtomicU64::new(0), AtomicUsize::new(0));
+    let mut counts = Counts::default();
     thread::scope(|scope| {
-        for _ in 0..options.jobs {
-            scope.spawn(|| work(&options, &next, &findings));
+        let spawn = |_| scope.spawn(|| work(&options, &next, &findings));
+        for job in (0..options.jobs).map(spawn).collect::<Vec<_>>() {
+            counts.add(&job.join().expect("a panic of a run stays in the run's own thread"));
         }
     });
     let findings = findings.into_inner();
-    say(&format!("sim: {} seeds, {findings} findings\n", options.count));
+    say(&format!("{counts}sim: {} seeds, {findings} findings\n", options.count));
     i32::from(findings > 0)
 }
 
-/// Takes one seed after the other.
-fn work(options: &Options, next: &AtomicU64, findings: &AtomicUsize) {
+/// Takes one seed after the other. Returns the counts of its runs.
+fn work(options: &Options, next: &AtomicU64, findings: &AtomicUsize) -> Counts {
+    let mut counts = Counts::default();
     loop {
         let number = next.fetch_add(1, Ordering::Relaxed);
         if number >= options.count {
-            return;
+            return counts;
         }
         let plan = Plan {
             seed: options.first.wrapping_add(number),
@@ -72,9 +76,12 @@ fn work(options: &Options, next: &AtomicU64, findings: &AtomicUsize) {
             is_loud: options.is_loud,
             planted: options.planted,
         };
-        if let Err(finding) = simulate(plan) {
-            findings.fetch_add(1, Ordering::Relaxed);
-            say(&report(&finding, options));
+        match simulate(plan) {
+            Ok(more) => counts.add(&more),
+            Err(finding) => {
+                findings.fetch_add(1, Ordering::Relaxed);
+                say(&report(&finding, options));
+            }
         }
     }
 }

@@ -86,6 +86,11 @@ impl Node {
         &self.parts.table
     }
 
+    /// Whether one of its log directories has failed.
+    pub fn has_offline_directory(&self) -> bool {
+        self.parts.logs.dirs().iter().any(|dir| dir.is_offline())
+    }
+
     /// The metadata that it has published.
     pub fn image(&self) -> Arc<Image> {
         self.parts.image.load_full()

@@ -2,17 +2,18 @@
 
 use std::time::Duration;
 
-use super::clients::administrator;
+use super::clients::{administrator, topics};
+use super::counts::Event;
 use super::home::Home;
 use super::world::World;
 use crate::transport::memory::Link;
-use crate::types::TopicIdPartition;
+use crate::types::{TopicIdPartition, TopicPartition};
 use crate::wire::records::split;
 
 /// How long a moment may take to come, in milliseconds.
 const MOMENT_MAX_MS: usize = 5_000;
 /// How often [`World::gather`] looks whether all replicas are in sync, and the pause between two looks.
-const LOOKS_MAX: usize = 50;
+const LOOKS_MAX: usize = 75;
 const LOOK: Duration = Duration::from_millis(200);
 /// How long a replica is away before it joins again: the others write so much that it must copy some of it.
 const AWAY: Duration = Duration::from_millis(3_000);
@@ -24,6 +25,8 @@ const STRANDED: Duration = Duration::from_millis(7_000);
 const FLAPS: usize = 6;
 const FLAP: Duration = Duration::from_millis(4_000);
 const CUT: Link = Link { is_cut: true, delay_max_ms: 1 };
+/// How long a process may go on after its files have crashed.
+const CRASH_NOTICE: Duration = Duration::from_millis(5);
 /// The most bytes that are read from a log at once.
 const READ_BYTES: usize = 1 << 20;
 
@@ -58,14 +61,16 @@ impl World {
 
     /// Ends the present faults, and waits until all replicas are in sync: only then may a node lose records. False if
     /// that takes too long.
-    async fn gather(&mut self) -> bool {
+    pub(super) async fn gather(&mut self) -> bool {
         self.network.mend();
         self.homes.iter().for_each(Home::repair_disks);
         for node in 0..self.homes.len() {
             if self.homes[node].node.is_none() {
+                self.homes[node].set_dead_disk(None);
                 self.start(node);
             }
         }
+        self.return_disks().await;
         for _ in 0..LOOKS_MAX {
             if self.is_whole() {
                 return true;
@@ -104,8 +109,31 @@ impl World {
         }
     }
 
+    /// While the share group is at work, the leader of one of its partitions or of its state dies, or is cut off from
+    /// the other nodes and goes on serving clients.
+    pub(super) async fn fail_share_leader(&mut self) {
+        if !self.gather().await {
+            return;
+        }
+        self.pause(3_000).await;
+        let mut places = topics::shared_partitions(&self.site);
+        places.push(TopicPartition::new("__share_group_state", 0));
+        let place = self.random.one(&places);
+        let leader = self.metadata.leader(place);
+        let node = self.homes.iter().position(|home| Some(home.id) == leader);
+        let Some(node) = node.filter(|node| self.may_die(*node)) else { return };
+        self.diary.note(format!("node {} leads {place}, and fails", self.homes[node].id));
+        self.diary.count(Event::ShareLeaderFailure, 1);
+        if self.random.below(3) == 0 {
+            return self.isolate(node);
+        }
+        self.die(node);
+        self.pause(1_000).await;
+        self.start(node);
+    }
+
     /// Cuts a node off from the others, and mends all other links. Clients still reach it.
-    fn isolate(&self, node: usize) {
+    pub(super) fn isolate(&self, node: usize) {
         self.network.mend();
         let here = self.homes[node].ip;
         for other in self.homes.iter().filter(|other| other.ip != here) {
@@ -176,6 +204,22 @@ impl World {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         None
+    }
+
+    /// Waits until the files of a node crash at the call that was chosen for it: then the caller must end the process.
+    /// False if that takes longer than `most`; then they will not crash.
+    pub(super) async fn wait_for_crash(&mut self, node: usize, most: Duration) -> bool {
+        for turn in 0..most.as_millis() / CRASH_NOTICE.as_millis() {
+            if turn % 20 == 0 {
+                self.look();
+            }
+            tokio::time::sleep(CRASH_NOTICE).await;
+            if self.homes[node].files().has_crashed() {
+                return true;
+            }
+        }
+        self.homes[node].files().forget_crash();
+        false
     }
 
     /// The node that leads the metadata quorum, even if the others do not know it yet.

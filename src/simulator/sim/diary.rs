@@ -9,6 +9,8 @@ use std::sync::{Arc, Once};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use super::counts::{Counts, Event};
+
 /// The most findings of one run: the first ones say most.
 const FINDINGS_MAX: usize = 10;
 /// The most steps that are kept.
@@ -19,6 +21,7 @@ struct Pages {
     began: Option<Instant>,
     notes: Vec<String>,
     findings: Vec<String>,
+    counts: Counts,
     /// How often the nodes were looked at.
     looks: u64,
     is_loud: bool,
@@ -85,6 +88,16 @@ impl Diary {
             }
             pages.findings.push(line);
         }
+    }
+
+    /// Counts an event so many times.
+    pub(super) fn count(&self, event: Event, times: usize) {
+        self.0.lock().counts.count(event, times as u64);
+    }
+
+    /// The events so far.
+    pub(super) fn counts(&self) -> Counts {
+        self.0.lock().counts.clone()
     }
 
     /// Notes that simulated time has passed.

@@ -11,7 +11,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::clients::CLIENTS;
-use super::home::{DATA, Home, METADATA, ip_of};
+use super::counts::Event;
+use super::course::Step;
+use super::home::{Home, METADATA, Voters, ip_of};
 use super::world::World;
 use crate::log::files::memory::Call;
 use crate::metadata::topics::PartitionRegistration;
@@ -20,28 +22,35 @@ use crate::transport::memory::Link;
 
 impl World {
     /// One step.
-    pub(super) async fn step(&mut self) {
-        match self.random.below(100) {
-            0..25 => self.wait().await,
-            25 => self.flap().await,
-            26 => self.strand_controller().await,
-            27..29 => self.restart_joining().await,
-            29 => self.kill_electorate().await,
-            30..48 => self.revive(),
-            48..58 => self.kill().await,
-            58..62 => self.stop().await,
-            62..71 => self.lose_power().await,
-            71..80 => self.cut(),
-            80..86 => self.slow_down(),
-            86..92 => self.mend(),
-            92..95 => self.break_disk(),
-            95..97 => self.wipe(),
-            97 => self.fill_disk(),
-            98 => self.rot().await,
-            _ => self.set_clock(),
+    pub(super) async fn step(&mut self, step: Step) {
+        match step {
+            Step::Wait => self.wait().await,
+            Step::Flap => self.flap().await,
+            Step::StrandController => self.strand_controller().await,
+            Step::RestartJoining => self.restart_joining().await,
+            Step::KillElectorate => self.kill_electorate().await,
+            Step::Revive => self.revive(),
+            Step::Kill => self.kill().await,
+            Step::Stop => self.stop().await,
+            Step::LosePower => self.lose_power().await,
+            Step::Cut => self.cut(),
+            Step::SlowDown => self.slow_down(),
+            Step::Mend => self.mend(),
+            Step::FailCall => self.fail_call(),
+            Step::Wipe => self.wipe(),
+            Step::FillDisk => self.fill_disk(),
+            Step::Rot => self.rot().await,
+            Step::SetClock => self.set_clock(),
+            Step::FailShareLeader => self.fail_share_leader().await,
+            Step::MoveWithoutController => self.move_without_controller().await,
+            Step::DieInMove => self.die_in_move().await,
+            Step::KillDisk => self.kill_disk(),
+            Step::StartWithoutDisk => self.start_without_disk().await,
+            Step::ReturnDisks => self.return_disks().await,
+            Step::LosePowerInCompaction => self.lose_power_in_compaction().await,
+            Step::LosePowerAfterCleanStart => self.lose_power_after_clean_start().await,
         }
-        let pause = self.random.below(300) as u64;
-        self.pass(Duration::from_millis(pause)).await;
+        self.pause(300).await;
     }
 
     async fn wait(&mut self) {
@@ -51,7 +60,7 @@ impl World {
     }
 
     /// A random node that runs, or that does not.
-    fn one(&mut self, runs: bool) -> Option<usize> {
+    pub(super) fn one(&mut self, runs: bool) -> Option<usize> {
         let fits = |node: &usize| self.homes[*node].node.is_some() == runs;
         let fitting: Vec<usize> = (0..self.homes.len()).filter(fits).collect();
         (!fitting.is_empty()).then(|| *self.random.one(&fitting))
@@ -65,16 +74,38 @@ impl World {
 
     async fn kill(&mut self) {
         let Some(node) = self.one(true).filter(|node| self.may_die(*node)) else { return };
+        self.kill_node(node);
+        self.return_soon(node).await;
+    }
+
+    fn kill_node(&mut self, node: usize) {
         self.diary.note(format!("kill node {}", self.homes[node].id));
         self.homes[node].kill(&self.network);
-        self.return_soon(node).await;
+    }
+
+    /// Ends a node that may die, by a kill or, if that is fair, perhaps by a power failure.
+    pub(super) fn die(&mut self, node: usize) {
+        if self.random.below(3) == 0 {
+            self.kill_node(node);
+        } else {
+            self.take_power_or_kill(node);
+        }
+    }
+
+    /// Takes the power from a node that may die, if that is fair (true). Otherwise kills it.
+    pub(super) fn take_power_or_kill(&mut self, node: usize) -> bool {
+        let is_fair = self.site.is_durable || self.may_lose(node);
+        match is_fair {
+            true => self.take_power(node),
+            false => self.kill_node(node),
+        }
+        is_fair
     }
 
     /// Now and then a node is back before the others have noticed much.
     async fn return_soon(&mut self, node: usize) {
         if self.random.below(3) == 0 {
-            let pause = self.random.below(1_000) as u64;
-            self.pass(Duration::from_millis(pause)).await;
+            self.pause(1_000).await;
             self.start(node);
         }
     }
@@ -94,7 +125,7 @@ impl World {
     }
 
     /// A node is about to lose records. No other one may die of an earlier fault.
-    fn wound(&mut self, node: usize) {
+    pub(super) fn wound(&mut self, node: usize) {
         self.wounded = Some(node);
         self.homes.iter().for_each(Home::repair_disks);
     }
@@ -102,6 +133,14 @@ impl World {
     /// A node that stops leaves the in-sync sets, perhaps to one that has lost its records and counts as alive.
     async fn stop(&mut self) {
         let Some(node) = self.one(true).filter(|node| self.may_die(*node)) else { return };
+        self.stop_node(node).await;
+    }
+
+    /// Stops a node in good order, if it runs.
+    pub(super) async fn stop_node(&mut self, node: usize) {
+        if self.homes[node].node.is_none() {
+            return;
+        }
         self.diary.note(format!("stop node {}", self.homes[node].id));
         let stopped = self.homes[node].stop(&self.network).await;
         self.diary.note(format!("node {} has stopped: {stopped:?}", self.homes[node].id));
@@ -112,6 +151,7 @@ impl World {
         if self.site.is_durable && self.wounded.is_none() && self.random.below(3) == 0 {
             self.diary.note("the power fails everywhere");
             for home in self.homes.iter_mut().filter(|home| home.node.is_some()) {
+                self.diary.count(Event::PowerFailure, 1);
                 home.lose_power(&self.network, self.random.next_u64());
             }
             return;
@@ -128,18 +168,29 @@ impl World {
             self.wound(node);
         }
         self.diary.note(format!("node {} loses its power", self.homes[node].id));
+        self.diary.count(Event::PowerFailure, 1);
         self.homes[node].lose_power(&self.network, self.random.next_u64());
     }
 
+    /// A node gets new disks, or one new disk if it has several.
     fn wipe(&mut self) {
         let Some(node) = self.one(true) else { return };
-        if self.is_whole() && self.may_lose(node) {
-            self.wound(node);
-            self.rotten = None;
-            self.diary.note(format!("node {} gets a new disk", self.homes[node].id));
-            self.homes[node].wipe(&self.network);
-            self.metadata.forget(self.homes[node].id);
+        if !self.is_whole() || !self.may_lose(node) || self.homes[node].is_sole_keeper() {
+            return;
         }
+        self.wound(node);
+        let (id, disks) = (self.homes[node].id, self.site.disks());
+        if disks.len() > 1 && self.random.below(3) > 0 {
+            let disk = *self.random.one(disks);
+            self.diary.note(format!("node {id} gets a new disk for {disk}"));
+            self.diary.count(Event::DiskReplacement, 1);
+            return self.homes[node].wipe(&self.network, &[disk]);
+        }
+        self.rotten = None;
+        self.diary.note(format!("node {id} gets new disks"));
+        let metadata = (self.site.voters == Voters::Replaced).then_some(METADATA);
+        self.homes[node].wipe(&self.network, &[disks, metadata.as_slice()].concat());
+        self.metadata.forget(id);
     }
 
     /// A node restarts, and one bit of its old records has changed. From then on nobody else may lose any. Now and then
@@ -163,12 +214,13 @@ impl World {
         }
     }
 
-    /// Whether each partition has all its replicas in sync, in the eyes of every node, and all nodes vote. Then every
-    /// replica has all acknowledged records.
+    /// Whether each partition has all its replicas in sync, in the eyes of every node, all nodes vote and no disk is
+    /// dead. Then every replica has all acknowledged records.
     pub(super) fn is_whole(&self) -> bool {
         let nodes: Vec<&Node> = self.homes.iter().filter_map(|home| home.node.as_ref()).collect();
         let committed = nodes.iter().map(|node| node.quorum().high_watermark()).max();
         nodes.len() == self.homes.len()
+            && !self.homes.iter().any(Home::lacks_disk)
             && nodes.iter().all(|node| Some(node.shown() + 1) >= committed && self.is_well(node))
     }
 
@@ -233,7 +285,7 @@ impl World {
     }
 
     /// A disk fails once, at whatever comes next.
-    fn break_disk(&mut self) {
+    fn fail_call(&mut self) {
         let Some(node) = self.one(true).filter(|node| self.may_die(*node)) else { return };
         let calls = [Call::Write, Call::Sync, Call::Read, Call::Open, Call::Create];
         let call = *self.random.one(&calls);
@@ -245,7 +297,7 @@ impl World {
     /// A disk has no room until the next mend, or until the process starts again.
     fn fill_disk(&mut self) {
         let Some(node) = self.one(true).filter(|node| self.may_die(*node)) else { return };
-        let directory = *self.random.one(&[DATA, METADATA]);
+        let directory = *self.random.one(&[self.site.disks(), &[METADATA]].concat());
         self.diary.note(format!("node {} has no room in {directory}", self.homes[node].id));
         self.homes[node].files().fill_under(Some(Path::new(directory)));
         self.homes[node].has_bad_disk = true;

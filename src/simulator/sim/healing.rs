@@ -18,12 +18,14 @@ impl World {
         self.diary.note("all faults end");
         self.network.mend();
         self.homes.iter().for_each(Home::repair_disks);
+        self.homes.iter_mut().for_each(|home| home.set_dead_disk(None));
         let before = self.shared.progress.borrow().clone();
         let mut waited = Duration::ZERO;
         loop {
             for node in 0..self.homes.len() {
-                if self.homes[node].has_offline_replicas() {
-                    self.restart(node).await;
+                // Operators do this after a disk has failed.
+                if self.homes[node].has_offline_replicas() || self.homes[node].lacks_disk() {
+                    self.stop_node(node).await;
                 }
                 if self.homes[node].node.is_none() {
                     self.start(node);
@@ -46,13 +48,6 @@ impl World {
                 return self.complain(&hungry);
             }
         }
-    }
-
-    /// Restarts a node in good order, as operators do after a disk has failed.
-    async fn restart(&mut self, node: usize) {
-        let stopped = self.homes[node].stop(&self.network).await;
-        let id = self.homes[node].id;
-        self.diary.note(format!("node {id} had offline replicas, and has stopped: {stopped:?}"));
     }
 
     fn complain(&self, hungry: &[&str]) {

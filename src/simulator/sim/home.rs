@@ -7,6 +7,9 @@ use std::sync::Arc;
 
 use actix_rt::Arbiter;
 
+use super::clients::{PLUMS, worker};
+use super::course::Features;
+use super::deliveries;
 use crate::clock::Clock;
 use crate::config::Config;
 use crate::error::Error;
@@ -24,8 +27,8 @@ use crate::wire::records::split;
 
 /// The time at which every simulation begins.
 pub(super) const BEGINNING: Millis = 1_700_000_000_000;
-/// The directory of the partitions.
-pub(super) const DATA: &str = "/data";
+/// The log directories of the partitions. Most clusters have only the first.
+pub(super) const DISKS: [&str; 2] = ["/data", "/more"];
 /// The directory of the metadata log.
 pub(super) const METADATA: &str = "/meta";
 /// The bytes at the beginning of a batch that its checksum does not cover.
@@ -55,21 +58,25 @@ pub(super) struct Site {
     pub(super) has_elr: bool,
     /// Whether each batch is synced before it is acknowledged. Then all machines may lose their power at once.
     pub(super) is_durable: bool,
+    pub(super) features: Features,
+    /// The node with the only replica of [`PLUMS`]. It never gets a new disk.
+    pub(super) sole_keeper: Option<NodeId>,
 }
 
 impl fmt::Display for Site {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { voters, has_elr, is_durable, .. } = self;
+        let Self { voters, has_elr, is_durable, features, .. } = self;
         write!(
             f,
-            "a new cluster: voters {voters:?}, eligible replicas {has_elr}, synced {is_durable}"
+            "a new cluster: voters {voters:?}, eligible replicas {has_elr}, synced {is_durable}, \
+             {features:?}"
         )
     }
 }
 
 impl Site {
     /// A cluster that is not formatted yet.
-    pub(super) fn new(random: &mut Random) -> Self {
+    pub(super) fn new(random: &mut Random, features: Features) -> Self {
         let voters = [Voters::Fixed, Voters::Removed, Voters::Replaced][random.below(3)];
         let initial_voters = (1..=NODES).map(|id| InitialVoter {
             id,
@@ -85,7 +92,14 @@ impl Site {
             // Without them, and without syncs, a node that has lost records may lead by right.
             has_elr: !is_durable || random.below(4) > 0,
             is_durable,
+            features,
+            sole_keeper: features.directories.then(|| 1 + random.below(NODES as usize) as NodeId),
         }
+    }
+
+    /// The log directories of each node.
+    pub(super) fn disks(&self) -> &'static [&'static str] {
+        if self.features.directories { &DISKS } else { &DISKS[..1] }
     }
 }
 
@@ -104,6 +118,10 @@ pub(super) struct Home {
     files: MemoryFiles,
     /// Whether a disk has failed the present process, or will.
     pub(super) has_bad_disk: bool,
+    /// The log directory whose disk fails at everything, also for later processes.
+    dead_disk: Option<&'static str>,
+    /// Whether a process has died since the compacted topic was read here.
+    pub(super) is_audit_due: bool,
     pub(super) node: Option<Node>,
 }
 
@@ -120,6 +138,8 @@ impl Home {
             config,
             files,
             has_bad_disk: false,
+            dead_disk: None,
+            is_audit_due: false,
             node: None,
         };
         home.format(site.initial_voters.clone());
@@ -146,6 +166,7 @@ impl Home {
             threads: Some([Arbiter::current()].into()),
         };
         self.has_bad_disk = false;
+        self.set_dead_disk(self.dead_disk);
         self.node = Some(Node::launch(self.config.clone(), environment)?);
         Ok(())
     }
@@ -173,11 +194,10 @@ impl Home {
         network.switch_off(self.ip);
     }
 
-    /// Kills the process, and replaces the disk of the partitions by a new one, perhaps that of the metadata too.
-    pub(super) fn wipe(&mut self, network: &Network) {
+    /// Kills the process, and replaces the disks of these directories by new ones.
+    pub(super) fn wipe(&mut self, network: &Network, directories: &[&str]) {
         self.kill(network);
-        let replaces_voters = self.site.voters == Voters::Replaced;
-        for directory in [DATA, METADATA].iter().take(1 + usize::from(replaces_voters)) {
+        for directory in directories {
             self.files.remove_dir(Path::new(directory)).expect("memory can be wiped");
         }
         // The old disks are out before the new ones come: a power failure does not bring them back.
@@ -189,6 +209,7 @@ impl Home {
     fn end(&mut self, left: MemoryFiles) {
         self.files.crash_at(self.files.changes());
         self.files = left;
+        self.is_audit_due = true;
         if let Some(node) = self.node.take() {
             drop(actix_rt::spawn(node.abandon()));
         }
@@ -200,6 +221,22 @@ impl Home {
         node.is_some_and(|node| node.replicas().all().iter().any(|replica| replica.is_offline()))
     }
 
+    /// Lets the disk of a log directory fail at everything; none lets it work again, with its content.
+    pub(super) fn set_dead_disk(&mut self, disk: Option<&'static str>) {
+        self.dead_disk = disk;
+        self.files.break_under(disk.map(Path::new));
+    }
+
+    /// Whether a disk is dead, or the process has given one up.
+    pub(super) fn lacks_disk(&self) -> bool {
+        self.dead_disk.is_some() || self.node.as_ref().is_some_and(Node::has_offline_directory)
+    }
+
+    /// Whether it has the only replica of a topic.
+    pub(super) fn is_sole_keeper(&self) -> bool {
+        self.site.sole_keeper == Some(self.id)
+    }
+
     /// Its role in the metadata quorum, while it runs.
     pub(super) fn role(&self) -> Option<&'static str> {
         self.node.as_ref().map(|node| node.quorum().role())
@@ -208,8 +245,7 @@ impl Home {
     /// Changes one bit of a batch in a closed segment, and gives the segment's path; none if there is no such segment.
     pub(super) fn rot(&self, random: &mut Random) -> Option<PathBuf> {
         let mut closed = Vec::new();
-        for entry in self.files.list(Path::new(DATA)).ok()?.iter().filter(|entry| entry.is_dir) {
-            let dir = Path::new(DATA).join(&entry.name);
+        for dir in self.replicated_logs() {
             let names = self.files.list(&dir).ok()?.into_iter().map(|entry| entry.name);
             let mut logs: Vec<_> = names.filter(|name| name.ends_with(".log")).collect();
             logs.sort_unstable();
@@ -233,7 +269,18 @@ impl Home {
         Some(path)
     }
 
-    /// Ends the faults of the disks, also those that have not happened yet.
+    /// The directories of the partitions that have other replicas too.
+    fn replicated_logs(&self) -> Vec<PathBuf> {
+        let mut dirs = Vec::new();
+        for disk in self.site.disks().iter().map(Path::new) {
+            let entries = self.files.list(disk).unwrap_or_default().into_iter();
+            let logs = entries.filter(|entry| entry.is_dir && !entry.name.starts_with(PLUMS));
+            dirs.extend(logs.map(|entry| disk.join(entry.name)));
+        }
+        dirs
+    }
+
+    /// Ends the faults of the disks, also those that have not happened yet. A dead disk stays dead.
     pub(super) fn repair_disks(&self) {
         self.files.forget_failures();
         self.make_room();
@@ -264,7 +311,8 @@ fn config(id: NodeId, site: &Site) -> Config {
         false => "controller.quorum.voters",
     };
     let flush = if site.is_durable { "1" } else { "9223372036854775807" };
-    let id = id.to_string();
+    let (id, disks) = (id.to_string(), site.disks().join(","));
+    let (lock_ms, limit) = (worker::LOCK_MS.to_string(), deliveries::LIMIT.to_string());
     let settings = [
         ("process.roles", "broker,controller"),
         ("node.id", id.as_str()),
@@ -272,32 +320,44 @@ fn config(id: NodeId, site: &Site) -> Config {
         ("controller.listener.names", "CONTROLLER"),
         (quorum, &controllers),
         ("controller.quorum.auto.join.enable", if is_dynamic { "true" } else { "false" }),
-        ("log.dirs", DATA),
+        ("log.dirs", &disks),
         ("metadata.log.dir", METADATA),
         ("log.flush.interval.messages", flush),
-        ("auto.create.topics.enable", "false"),
-        ("min.insync.replicas", "2"),
-        ("offsets.topic.replication.factor", "3"),
-        ("offsets.topic.num.partitions", "1"),
-        ("transaction.state.log.replication.factor", "3"),
-        ("transaction.state.log.min.isr", "2"),
-        ("transaction.state.log.num.partitions", "1"),
-        ("group.initial.rebalance.delay.ms", "0"),
-        ("log.retention.ms", "-1"),
-        // The clocks of nodes and clients may be hours apart.
-        ("log.message.timestamp.after.max.ms", "9223372036854775807"),
-        ("log.segment.bytes", "1048576"),
-        // The logs of the coordinators are compacted all along.
-        ("log.roll.ms", "15000"),
-        ("log.cleaner.backoff.ms", "3000"),
-        ("log.cleaner.min.cleanable.ratio", "0.01"),
-        ("log.cleaner.delete.retention.ms", "5000"),
-        ("replica.lag.time.max.ms", "5000"),
-        ("replica.socket.timeout.ms", "5000"),
-        ("request.timeout.ms", "5000"),
-        ("metadata.log.max.record.bytes.between.snapshots", "4000"),
-        ("metadata.log.segment.ms", "10000"),
-        ("metadata.max.retention.ms", "10000"),
+        ("group.share.record.lock.duration.ms", &lock_ms),
+        ("group.share.delivery.count.limit", &limit),
     ];
+    let settings = settings.into_iter().chain(SETTINGS.iter().copied());
     Config::from_map(settings).expect("the settings of a simulated node are sound")
 }
+
+/// The settings that all nodes of all clusters have.
+const SETTINGS: &[(&str, &str)] = &[
+    ("auto.create.topics.enable", "false"),
+    ("min.insync.replicas", "2"),
+    ("offsets.topic.replication.factor", "3"),
+    ("offsets.topic.num.partitions", "1"),
+    ("transaction.state.log.replication.factor", "3"),
+    ("transaction.state.log.min.isr", "2"),
+    ("transaction.state.log.num.partitions", "1"),
+    ("share.coordinator.state.topic.num.partitions", "1"),
+    // The state of the share group is written anew and pruned all along.
+    ("share.coordinator.snapshot.update.records.per.snapshot", "20"),
+    ("share.coordinator.state.topic.prune.interval.ms", "10000"),
+    ("group.share.min.record.lock.duration.ms", "1000"),
+    ("group.initial.rebalance.delay.ms", "0"),
+    ("log.retention.ms", "-1"),
+    // The clocks of nodes and clients may be hours apart.
+    ("log.message.timestamp.after.max.ms", "9223372036854775807"),
+    ("log.segment.bytes", "1048576"),
+    // The logs of the coordinators are compacted all along.
+    ("log.roll.ms", "15000"),
+    ("log.cleaner.backoff.ms", "3000"),
+    ("log.cleaner.min.cleanable.ratio", "0.01"),
+    ("log.cleaner.delete.retention.ms", "5000"),
+    ("replica.lag.time.max.ms", "5000"),
+    ("replica.socket.timeout.ms", "5000"),
+    ("request.timeout.ms", "5000"),
+    ("metadata.log.max.record.bytes.between.snapshots", "4000"),
+    ("metadata.log.segment.ms", "10000"),
+    ("metadata.max.retention.ms", "10000"),
+];

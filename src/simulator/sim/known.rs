@@ -3,6 +3,7 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::clients::OUTPUT;
 use super::diary::Diary;
 use crate::types::{Offset, TopicPartition};
 
@@ -32,11 +33,19 @@ impl Known {
         self.decided.insert(value.to_owned());
     }
 
-    /// A consumer of committed records has seen this value, so its transaction cannot be open.
-    pub(super) fn check_decided(&self, place: &TopicPartition, value: &str) {
-        if !self.decided.contains(value) {
-            self.diary.find(format!("{place}: {value} was read before its transaction has ended"));
+    /// A consumer of committed records has seen the record, so its transaction cannot be open. If it was aborted, the
+    /// record is missing at the end, and its value is at another offset.
+    pub(super) fn learn_committed(
+        &mut self,
+        place: &TopicPartition,
+        offset: Offset,
+        value: &str,
+        how: &str,
+    ) {
+        if place.topic == OUTPUT && !self.decided.contains(value) {
+            self.diary.find(format!("{place}: {value} was {how}, and nobody has committed it"));
         }
+        self.learn(place, offset, value, how);
     }
 
     /// A producer was told that the record is there, or a consumer has seen it.

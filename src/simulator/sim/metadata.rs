@@ -9,7 +9,7 @@ use super::diary::Diary;
 use super::home::Home;
 use crate::metadata::Image;
 use crate::node::embedded::Node;
-use crate::types::{LeaderEpoch, NodeId, Offset, TopicIdPartition, Uuid};
+use crate::types::{LeaderEpoch, NodeId, Offset, TopicIdPartition, TopicPartition, Uuid};
 
 /// See the module.
 pub(super) struct Metadata {
@@ -43,6 +43,12 @@ impl Metadata {
     /// A node has a new disk, and may begin anew.
     pub(super) fn forget(&mut self, node: NodeId) {
         self.epochs.remove(&node);
+    }
+
+    /// The leader of a partition in the newest metadata that any node has had.
+    pub(super) fn leader(&self, place: &TopicPartition) -> Option<NodeId> {
+        let (_, image) = self.images.last_key_value()?;
+        image.topics.partition(&place.topic, place.partition)?.leader()
     }
 
     /// Looks at all nodes.

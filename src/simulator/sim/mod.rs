@@ -4,12 +4,14 @@
 //! # One run
 //!
 //! 1. [`run`] makes a thread in which time, randomness and blocking work follow from the seed. So does the kind of the
-//!    cluster: whether its voters are fixed, its batches synced, and eligible leader replicas known.
-//! 2. [`world`] starts three nodes and the clients, and takes the steps: `faults` chooses what breaks or comes back,
-//!    and `aimed` waits for the moments at which that hurts most.
-//! 3. After each step `replicas` and `metadata` look into the nodes, and `known` has what clients were told.
+//!    cluster: whether its voters are fixed, its batches synced, and eligible leader replicas known. And so does the
+//!    `course`: the steps, and whether there are a share group, two log directories, and a compacted topic.
+//! 2. [`world`] starts three nodes and the clients, and takes the steps: `faults` breaks things and brings them back,
+//!    and `aimed`, `directories` and `compaction` wait for the moments at which that hurts most.
+//! 3. After each step `replicas` and `metadata` look into the nodes. `known`, `ledger` and `deliveries` have what
+//!    clients were told.
 //! 4. `healing` ends all faults. The cluster must serve every client again within bounded time.
-//! 5. `verdict` reads everything back and compares it with what is known.
+//! 5. `verdict` reads everything back and compares it with what is known. `counts` says what has really happened.
 //!
 //! # What must stay true in a cluster
 //!
@@ -20,6 +22,9 @@
 //!   Committed metadata never changes, and a topic whose creation was acknowledged is there.
 //! * The offsets that a coordinator gives never go back, unless it is cut off and does not know of its successor. A
 //!   transaction takes effect once, or not at all, and nobody sees its records before it ends.
+//! * A compacted topic has the last committed value of each key, on every replica, and shows no aborted one.
+//! * A share group gets each committed record until it is accepted, rejected or at the delivery limit, and no aborted
+//!   one. Once an acceptance is confirmed, only a leader that does not know of its successor delivers the record again.
 //! * No process gives itself up while its disks work.
 //!
 //! # How far a seed repeats a run
@@ -34,8 +39,23 @@ mod aimed;
 // The clients.
 mod clients;
 
+// Power failures at compaction, and the look at the compacted replicas.
+mod compaction;
+
+// How often things have happened.
+mod counts;
+
+// The features and the steps of a seed.
+mod course;
+
+// Invariants of the share group.
+mod deliveries;
+
 // The steps and findings of a run.
 mod diary;
+
+// Moves between log directories, and dead disks.
+mod directories;
 
 // Faults, and which of them are fair.
 mod faults;
@@ -48,6 +68,9 @@ mod home;
 
 // The records that clients know of.
 mod known;
+
+// Invariants of the compacted topic.
+mod ledger;
 
 // Invariants of the metadata.
 mod metadata;
@@ -67,4 +90,5 @@ mod world;
 #[cfg(test)]
 mod tests;
 
+pub use counts::Counts;
 pub use run::{Finding, Plan, run};

@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use super::clients::LEDGER;
+use super::counts::Event;
 use super::diary::Diary;
 use super::home::Home;
 use crate::log::view::PartitionView;
@@ -22,6 +24,8 @@ pub(super) struct Replicas {
     committed: BTreeMap<TopicIdPartition, BTreeMap<Offset, Committed>>,
     /// How far the log of a node's life was compared.
     compared: BTreeMap<(Uuid, TopicIdPartition), Offset>,
+    /// The log directory of each replica in a node's life.
+    places: BTreeMap<(Uuid, TopicIdPartition), usize>,
     leaders: BTreeMap<(TopicIdPartition, LeaderEpoch), NodeId>,
     /// The newest metadata that any node has published.
     newest: Offset,
@@ -36,6 +40,7 @@ impl Replicas {
             diary,
             committed: BTreeMap::new(),
             compared: BTreeMap::new(),
+            places: BTreeMap::new(),
             leaders: BTreeMap::new(),
             newest: -1,
             is_over: false,
@@ -58,6 +63,10 @@ impl Replicas {
             for replica in node.replicas().all() {
                 let Some(view) = replica.open_view() else { continue };
                 self.compare(life, replica.id, &view, view.high_watermark());
+                let place = replica.log_dir();
+                if self.places.insert((life.1, replica.id), place).is_some_and(|old| old != place) {
+                    self.diary.count(Event::Move, 1);
+                }
                 if view.leadership().0 {
                     self.lead(home.id, replica.id, &view);
                 }
@@ -83,7 +92,8 @@ impl Replicas {
     ) {
         let name = view.topic_partition();
         // Compaction writes a batch anew when it removes some of its records.
-        let is_compacted = name.topic.starts_with("__") && name.topic != METADATA_TOPIC;
+        let is_compacted =
+            name.topic == LEDGER || name.topic.starts_with("__") && name.topic != METADATA_TOPIC;
         let from = self.compared.entry((life, id)).or_default();
         *from = view.log_start_offset().max(*from);
         let committed = self.committed.entry(id).or_default();

@@ -4,6 +4,8 @@ use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::thread;
 use std::time::Duration;
 
+use super::counts::Counts;
+use super::course::Course;
 use super::diary::Diary;
 use super::world::World;
 use crate::{faults, random};
@@ -35,17 +37,22 @@ pub struct Finding {
     pub steps: Vec<String>,
 }
 
-/// Carries out one run.
+/// Carries out one run, and returns how often things have happened in it.
 ///
 /// # Errors
 /// The findings.
-pub fn run(plan: Plan) -> Result<(), Finding> {
+pub fn run(plan: Plan) -> Result<Counts, Finding> {
+    follow(plan, Course::draw(plan.seed, plan.steps))
+}
+
+/// The same with a given course.
+pub(super) fn follow(plan: Plan, course: Course) -> Result<Counts, Finding> {
     let diary = Diary::new(plan.is_loud);
     let (told, end) = channel();
     let simulated = {
         let diary = diary.clone();
         move || {
-            simulate(plan, diary);
+            simulate(plan, course, diary);
             // The receiver is gone after a timeout.
             let _ = told.send(());
         }
@@ -70,21 +77,22 @@ pub fn run(plan: Plan) -> Result<(), Finding> {
     }
     let (findings, steps) = diary.read();
     match findings.is_empty() {
-        true => Ok(()),
+        true => Ok(diary.counts()),
         false => Err(Finding { seed: plan.seed, findings, steps }),
     }
 }
 
-fn simulate(plan: Plan, diary: Diary) {
+fn simulate(plan: Plan, course: Course, diary: Diary) {
     random::seed_thread(plan.seed);
     faults::plant_here(plan.planted);
     let runtime = || {
         let mut builder = tokio::runtime::Builder::new_current_thread();
-        let runtime = builder.enable_all().start_paused(true).max_blocking_threads(1).build();
+        // Without sockets there is nothing to ask the system for whenever time jumps.
+        let runtime = builder.enable_time().start_paused(true).max_blocking_threads(1).build();
         runtime.expect("the system has room for a runtime")
     };
     actix_rt::System::with_tokio_rt(runtime).block_on(async move {
         diary.begin();
-        World::new(plan.seed, diary).await.live(plan.steps).await;
+        World::new(plan.seed, course.features, diary).live(course.steps).await;
     });
 }

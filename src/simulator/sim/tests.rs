@@ -2,8 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use super::counts::{Counts, Event};
+use super::course::{Course, Features, Step};
+use super::deliveries::{Deliveries, LIMIT};
 use super::diary::Diary;
 use super::known::Known;
+use super::ledger::{Entry, Ledger};
+use super::run::follow;
 use super::{Finding, Plan, run};
 use crate::faults::PLANTED;
 use crate::types::{Offset, TopicPartition};
@@ -44,17 +49,106 @@ fn records_of_an_open_transaction_must_not_be_read() {
     let (place, diary) = (TopicPartition::new("output", 0), Diary::new(false));
     let mut known = Known::new(diary.clone());
     known.decide("feeder/0");
-    known.check_decided(&place, "feeder/0");
+    known.learn_committed(&place, 0, "feeder/0", "consumed");
     assert!(!diary.has_findings());
-    known.check_decided(&place, "feeder/1");
+    known.learn_committed(&place, 1, "feeder/1", "consumed");
     assert!(diary.has_findings());
+}
+
+#[test]
+fn the_ledger_has_the_last_committed_values_and_no_others() {
+    let is_wrong = |offsets: &[Offset]| {
+        let diary = Diary::new(false);
+        let mut ledger = Ledger::new(diary.clone());
+        let entry = |offset: Offset, key| Entry { offset, key, value: offset.to_string() };
+        for entries in [vec![entry(0, 1), entry(1, 2)], vec![entry(3, 1)]] {
+            let number = ledger.decide(entries);
+            ledger.confirm(number);
+        }
+        // The transaction at 5 is aborted. The answer to the last commit did not arrive.
+        ledger.decide(vec![entry(7, 1), entry(8, 3)]);
+        let found: Vec<_> = offsets.iter().map(|offset| (*offset, offset.to_string())).collect();
+        ledger.check_whole("a reader", 10, &found);
+        diary.has_findings()
+    };
+    for right in [&[0, 1, 3][..], &[1, 3], &[1, 3, 7, 8], &[1, 7, 8]] {
+        assert!(!is_wrong(right), "{right:?}");
+    }
+    assert!(is_wrong(&[0, 1]), "a key has an old value");
+    assert!(is_wrong(&[3]), "a key is gone");
+    assert!(is_wrong(&[1, 3, 5]), "an aborted value is there");
+    assert!(is_wrong(&[1, 7]), "half of a transaction is there");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_accepted_record_may_only_come_again_from_a_replaced_leader() {
+    for (node, leader, is_wrong) in [(1, 1, true), (1, 2, true), (2, 2, true), (2, 1, false)] {
+        let (place, diary) = (TopicPartition::new("input", 0), Diary::new(false));
+        let mut deliveries = Deliveries::new(diary.clone());
+        let first = deliveries.begin(&place, 1);
+        deliveries.deliver(&first, 0, 1);
+        deliveries.confirm(&first, 0);
+        tokio::time::sleep(std::time::Duration::from_millis(1)).await;
+        let second = deliveries.begin(&place, node);
+        deliveries.deliver(&second, 0, 1);
+        deliveries.check(|_| Some(leader));
+        assert_eq!(diary.has_findings(), is_wrong, "from {node}, while {leader} leads");
+    }
+}
+
+#[test]
+fn only_unanswered_fetches_in_its_time_excuse_a_record_that_nobody_got() {
+    let place = TopicPartition::new("input", 0);
+    let mut deliveries = Deliveries::new(Diary::new(false));
+    let miss_many = |deliveries: &mut Deliveries| {
+        let fetch = deliveries.begin(&place, 1);
+        (0..LIMIT).for_each(|_| deliveries.miss(&fetch));
+    };
+    miss_many(&mut deliveries);
+    let fetch = deliveries.begin(&place, 1);
+    [(1, 1), (2, 1), (3, LIMIT)].iter().for_each(|(at, n)| deliveries.deliver(&fetch, *at, *n));
+    deliveries.finish(&place, 1);
+    deliveries.note_start(&place, 5);
+    miss_many(&mut deliveries);
+    let settled: Vec<_> = (0..6).filter(|offset| deliveries.is_settled(&place, *offset)).collect();
+    assert_eq!(settled, [0, 1, 3, 5]);
+}
+
+#[test]
+fn share_groups_moves_and_compaction_meet_their_faults() {
+    let features =
+        Features { share_group: true, directories: true, compaction: true, large_batches: false };
+    let aims = [
+        (Step::Wait, Event::Acceptance),
+        (Step::KillDisk, Event::DiskDeath),
+        (Step::StartWithoutDisk, Event::StartWithoutDisk),
+        (Step::MoveWithoutController, Event::MoveWithoutController),
+        (Step::DieInMove, Event::DeathInMove),
+        (Step::FailShareLeader, Event::ShareLeaderFailure),
+        (Step::LosePowerInCompaction, Event::PowerFailureInCompaction),
+        (Step::LosePowerAfterCleanStart, Event::PowerFailureAfterCleanStart),
+    ];
+    // A step may miss its moment, so each is repeated until it has not.
+    let mut turns = 0..60;
+    let steps = Box::new(move |counts: &Counts| {
+        turns.next()?;
+        aims.iter().find(|(_, event)| counts.of(*event) == 0).map(|(step, _)| *step)
+    });
+    let plan = Plan { seed: number("SEED").unwrap_or(0), steps: 0, is_loud: false, planted: None };
+    let counts = follow(plan, Course { features, steps });
+    let counts = counts.unwrap_or_else(|finding| panic!("{}", text(&finding)));
+    let besides =
+        [Event::Redelivery, Event::Move, Event::Abort, Event::CompactedRecord, Event::Audit];
+    for event in aims.map(|(_, event)| event).into_iter().chain(besides) {
+        assert!(counts.of(event) > 0, "no {event:?}:\n{counts}");
+    }
 }
 
 #[test]
 fn clusters_survive_their_faults() {
     let seeds = match number("SEED") {
         Some(seed) => seed..seed + 1,
-        None => 0..number("SEEDS").unwrap_or(4),
+        None => 0..number("SEEDS").unwrap_or(2),
     };
     for seed in seeds {
         let plan = Plan { seed, steps: 40, is_loud: false, planted: None };

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::clients::{Client, INPUT, OUTPUT, TOPICS, records};
-use super::world::World;
+use super::clients::{Client, INPUT, LEDGER, OUTPUT, records, topics};
+use super::world::{END_MAX, World};
 use crate::types::{Offset, TopicPartition};
 
 /// How often a read is tried again, and the pause between two attempts.
@@ -16,21 +16,14 @@ impl World {
     pub(super) async fn judge(&mut self) {
         let mut client = Client::new("judge", 0, &self.shared);
         let (mut input, mut output) = (Vec::new(), Vec::new());
-        for (topic, partitions, _) in TOPICS {
-            for partition in 0..partitions {
-                let place = TopicPartition::new(topic, partition);
-                let Some(found) = self.read(&mut client, &place).await else { return };
-                let mut known = self.shared.known.borrow_mut();
-                for (offset, value) in &found {
-                    known.learn(&place, *offset, value, "read at the end");
-                }
-                known.compare(&place, &found);
-                drop(known);
-                match topic {
-                    INPUT => input.extend(found.into_values()),
-                    OUTPUT => output.extend(found.into_values()),
-                    _ => {}
-                }
+        let mut lasting = BTreeMap::new();
+        for place in topics::partitions(&self.site) {
+            let Some(found) = self.read(&mut client, &place).await else { return };
+            lasting.insert(place.clone(), self.compare(&place, &found));
+            match &*place.topic {
+                INPUT => input.extend(found.into_values()),
+                OUTPUT => output.extend(found.into_values()),
+                _ => {}
             }
         }
         if input != output {
@@ -52,6 +45,43 @@ impl World {
         }
         let known = self.shared.known.borrow().len();
         self.diary.note(format!("{known} records are known, {} copied", output.len()));
+        for place in topics::shared_partitions(&self.site) {
+            self.drain(&place, &lasting[&place]).await;
+        }
+    }
+
+    /// Compares all records of a partition with what is known. Returns the offsets of those that stay for ever.
+    fn compare(&self, place: &TopicPartition, found: &BTreeMap<Offset, String>) -> Vec<Offset> {
+        if place.topic == LEDGER {
+            let (mut ledger, found) =
+                (self.shared.ledger.borrow_mut(), Vec::from_iter(found.clone()));
+            ledger.check_whole("the last reader", Offset::MAX, &found);
+            ledger.count_compacted(&found);
+            return ledger.last_of_each_key(&found).into_values().collect();
+        }
+        let mut known = self.shared.known.borrow_mut();
+        for (offset, value) in found {
+            known.learn(place, *offset, value, "read at the end");
+        }
+        known.compare(place, found);
+        found.keys().copied().collect()
+    }
+
+    /// Waits until the share group is done with the records at `offsets`.
+    async fn drain(&mut self, place: &TopicPartition, offsets: &[Offset]) {
+        let mut waited = Duration::ZERO;
+        for offset in offsets {
+            while !self.shared.deliveries.borrow().is_settled(place, *offset) {
+                if waited >= END_MAX {
+                    self.diary.find(format!("the share group does not get {place}@{offset}"));
+                }
+                if self.diary.has_findings() {
+                    return;
+                }
+                self.pass(PAUSE).await;
+                waited += PAUSE;
+            }
+        }
     }
 
     /// The committed records of a partition. A new leader may not know yet that its last records are committed, so
@@ -61,7 +91,10 @@ impl World {
         client: &mut Client,
         place: &TopicPartition,
     ) -> Option<BTreeMap<Offset, String>> {
-        let known_end = self.shared.known.borrow().end(place);
+        let known_end = match &*place.topic {
+            LEDGER => self.shared.ledger.borrow().end(),
+            _ => self.shared.known.borrow().end(place),
+        };
         let (mut found, mut position, mut failures) = (BTreeMap::new(), 0, 0);
         let mut is_at_end = false;
         while failures < ATTEMPTS {

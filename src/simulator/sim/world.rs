@@ -5,7 +5,9 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use super::clients::{self, Shared};
+use super::clients::{self, Shared, topics};
+use super::counts::Event;
+use super::course::{Features, Steps};
 use super::diary::Diary;
 use super::home::{Home, NODES, Site};
 use super::metadata::Metadata;
@@ -18,7 +20,7 @@ const LOOK: Duration = Duration::from_millis(100);
 /// How long a new cluster may take until its topics are there.
 const START_MAX: Duration = Duration::from_secs(120);
 /// How long a client may take to end its last request.
-const END_MAX: Duration = Duration::from_secs(120);
+pub(super) const END_MAX: Duration = Duration::from_secs(120);
 
 /// See the module.
 pub(super) struct World {
@@ -38,15 +40,15 @@ pub(super) struct World {
 
 impl World {
     /// New machines, which are switched off.
-    pub(super) async fn new(seed: u64, diary: Diary) -> Self {
+    pub(super) fn new(seed: u64, features: Features, diary: Diary) -> Self {
         let mut random = Random::new(seed);
-        let site = Site::new(&mut random);
+        let site = Site::new(&mut random, features);
         let network = Network::new(random.next_u64());
         let mut home = |id| Home::new(id, &site, random.below(20_000) as i64 - 10_000);
         let homes = (1..=NODES).map(&mut home).collect();
         diary.note(&site);
         Self {
-            shared: Shared::new(&diary, &network, site.voters),
+            shared: Shared::new(&diary, &network, &site),
             site,
             replicas: Replicas::new(diary.clone()),
             metadata: Metadata::new(diary.clone()),
@@ -60,27 +62,37 @@ impl World {
     }
 
     /// The whole run, up to the first finding.
-    pub(super) async fn live(mut self, steps: usize) {
+    pub(super) async fn live(mut self, mut steps: Steps) {
         (0..self.homes.len()).for_each(|node| self.start(node));
-        if timeout(START_MAX, clients::create_topics(&self.shared)).await.is_err() {
+        let set_up = timeout(START_MAX, topics::set_up(&self.shared, self.random.next_u64()));
+        // Every node must know the settings before a client comes.
+        if set_up.await.is_err() || !self.gather().await {
             return self.diary.find("a new cluster does not serve");
         }
         let clients = clients::start(&mut self.random, &self.shared);
-        for _ in 0..steps {
-            self.step().await;
+        while let Some(step) = steps(&self.diary.counts()) {
+            self.step(step).await;
             if self.diary.has_findings() {
                 return;
             }
         }
         self.heal().await;
-        if !self.diary.has_findings() {
-            self.end(clients).await;
-            // The followers learn what is committed with their next fetch.
-            self.pass(Duration::from_secs(1)).await;
-            self.replicas.check_again(&self.homes);
+        if self.diary.has_findings() {
+            return;
         }
+        self.shared.is_over.set(true);
+        self.join(clients.first).await;
+        self.shared.is_fed.set(true);
+        self.join(vec![clients.copier]).await;
+        // The followers learn what is committed with their next fetch.
+        self.pass(Duration::from_secs(1)).await;
+        self.replicas.check_again(&self.homes);
+        self.homes.iter_mut().for_each(|home| home.is_audit_due = true);
+        self.look();
         if !self.diary.has_findings() {
             self.judge().await;
+            self.shared.is_drained.set(true);
+            self.join(clients.workers).await;
         }
     }
 
@@ -88,6 +100,7 @@ impl World {
     pub(super) fn start(&mut self, node: usize) {
         let home = &mut self.homes[node];
         self.diary.note(format!("start node {}", home.id));
+        self.diary.count(Event::StartWithoutDisk, usize::from(home.lacks_disk()));
         if let Err(error) = home.start(&self.network) {
             self.diary.note(format!("node {} does not start: {error}", home.id));
             home.kill(&self.network);
@@ -105,6 +118,12 @@ impl World {
         }
     }
 
+    /// Lets up to `most` milliseconds pass.
+    pub(super) async fn pause(&mut self, most: usize) {
+        let pause = self.random.below(most) as u64;
+        self.pass(Duration::from_millis(pause)).await;
+    }
+
     /// Checks the invariants, and notes nodes that have ended. Only a disk is a reason to give up.
     pub(super) fn look(&mut self) {
         self.diary.look();
@@ -120,14 +139,15 @@ impl World {
         }
         self.replicas.check(&self.homes);
         self.metadata.check(&self.homes);
+        self.shared.deliveries.borrow_mut().check(|place| self.metadata.leader(place));
+        if self.site.features.compaction {
+            self.audit();
+        }
     }
 
-    /// Ends the clients after their last requests: those that write first, then the one that copies.
-    async fn end(&mut self, clients: Vec<JoinHandle<()>>) {
-        self.shared.is_over.set(true);
-        let last = clients.len() - 1;
-        for (n, client) in clients.into_iter().enumerate() {
-            self.shared.is_fed.set(n == last);
+    /// Waits until clients have ended their last requests.
+    async fn join(&self, clients: Vec<JoinHandle<()>>) {
+        for client in clients {
             match timeout(END_MAX, client).await {
                 Err(_) => self.diary.find("a client does not come to its end"),
                 Ok(Err(error)) => self.diary.find(format!("a client has failed: {error}")),

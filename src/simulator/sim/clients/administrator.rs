@@ -1,10 +1,10 @@
 //! An administrator, who creates and deletes topics, moves replicas, elects preferred leaders, and removes voters of
 //! the metadata quorum.
 
-use super::{Client, Shared, Voters, ip_of};
-use crate::client::{ClientError, Connection, Route, Settings, requests};
+use super::{Client, Shared};
+use crate::client::{ClientError, requests};
 use crate::error::ErrorCode;
-use crate::transport::Transport;
+use crate::sim::home::Voters;
 use crate::types::{METADATA_TOPIC, NodeId};
 use crate::wire::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
@@ -32,7 +32,7 @@ pub(super) async fn run(mut client: Client) {
             1 => keep_one(&mut client).await,
             2 | 3 => delete_scratch(&mut client).await,
             4 | 5 => move_pears(&mut client).await,
-            6 if client.shared.voters == Voters::Removed => remove_voter(&mut client).await,
+            6 if client.shared.site.voters == Voters::Removed => remove_voter(&mut client).await,
             _ => elect(&mut client).await,
         };
         if changed.is_ok() {
@@ -58,14 +58,7 @@ async fn keep_one(client: &mut Client) -> Result<(), ClientError> {
 
 /// Asks one node for a topic, and waits until it answers or gives up. If it says that the topic is there, it must stay.
 pub(in crate::sim) async fn insist(shared: Shared, node: NodeId, topic: String) {
-    let settings = Settings {
-        connect_timeout_ms: 1_000,
-        request_timeout_ms: INSISTENCE_MS,
-        route: Route { transport: Transport::Memory(shared.host.clone()), ..Route::default() },
-        ..Settings::default()
-    };
-    let address = format!("{}:9092", ip_of(node));
-    let Ok(connection) = Connection::open(&address, settings).await else { return };
+    let Ok(connection) = shared.connect(node, INSISTENCE_MS).await else { return };
     let mut request = requests::create(&topic, 1, &[]);
     request.topics[0].replication_factor = 2;
     let answer = connection.send(&request, requests::CREATE).await;

@@ -6,10 +6,8 @@
 use super::Client;
 use crate::client::cluster::CoordinatorKind;
 use crate::client::requests::{COMMIT, commit};
-use crate::client::{ClientError, Cluster};
 use crate::error::ErrorCode;
 use crate::types::Offset;
-use crate::wire::message::Request;
 
 /// The pause between two commits, in milliseconds.
 const PAUSE_MS: usize = 1_000;
@@ -43,13 +41,14 @@ impl Group {
     /// Commits offsets until a request has no response, or the run is over.
     async fn commit(&mut self, client: &mut Client) {
         while !client.is_over() {
-            client.pause(PAUSE_MS).await;
+            client.rest(PAUSE_MS).await;
             if self.read(client).await {
                 client.succeeded();
             }
             self.tried += 1;
             let request = commit(&self.name, "apples", self.tried);
-            match ask(&mut client.cluster, &self.name, &request, COMMIT).await {
+            match client.ask_coordinator(CoordinatorKind::Group, &self.name, &request, COMMIT).await
+            {
                 Ok(answer) => {
                     match ErrorCode::from_code(answer.topics[0].partitions[0].error_code) {
                         Some(ErrorCode::None) => self.acknowledged = self.tried,
@@ -80,15 +79,4 @@ impl Group {
         self.acknowledged = found;
         true
     }
-}
-
-/// Sends a request to the coordinator of a group, once.
-async fn ask<R: Request>(
-    cluster: &mut Cluster,
-    group: &str,
-    request: &R,
-    version: i16,
-) -> Result<R::Response, ClientError> {
-    let node = cluster.coordinator(CoordinatorKind::Group, group).await?;
-    cluster.node(node.id).await?.send(request, version).await
 }

@@ -4,31 +4,20 @@
 //! does. Now and then it repeats the request instead. And now and then the end of one transaction arrives a second time
 //! in the middle of the next.
 
+use super::transactions::{self, END, Producer, ask, begin, retry};
 use super::{Client, INPUT, OUTPUT, records};
 use crate::client::ClientError;
 use crate::client::cluster::CoordinatorKind;
-use crate::client::requests::produce;
 use crate::types::{Offset, TopicPartition};
-use crate::wire::message::Request;
 use crate::wire::messages::end_txn::EndTxnRequest;
-use crate::wire::messages::init_producer_id::InitProducerIdRequest;
 use crate::wire::messages::txn_offset_commit::{
     TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
 
-/// The transactional id, and the name of the group.
-pub(in crate::sim) const ID: &str = "copier";
-/// The first version of Produce that adds partitions to the transaction.
-const PRODUCE: i16 = 12;
-/// The first version of EndTxn that raises the producer's epoch.
-const END: i16 = 5;
+/// The name of the client, of its transactional id, and of its group.
+pub(super) const ID: &str = "copier";
 /// The pause between two transactions, in milliseconds.
 const PAUSE_MS: usize = 800;
-/// The most attempts of one request.
-const ATTEMPTS: usize = 20;
-
-/// A producer's id and epoch.
-type Producer = (i64, i16);
 
 /// Copies until the run is over and nothing is left.
 pub(super) async fn run(mut client: Client) {
@@ -60,21 +49,9 @@ pub(super) async fn run(mut client: Client) {
                     break;
                 }
             }
-            client.pause(PAUSE_MS).await;
+            client.rest(PAUSE_MS).await;
         }
     }
-}
-
-/// Fences earlier attempts, and ends their transactions.
-async fn begin(client: &mut Client) -> Result<Producer, ClientError> {
-    let request = InitProducerIdRequest {
-        transactional_id: Some(ID.to_owned()),
-        transaction_timeout_ms: 10_000,
-        ..Default::default()
-    };
-    let answer = ask(client, CoordinatorKind::Transaction, &request, 5).await?;
-    ClientError::check(answer.error_code, None)?;
-    Ok((answer.producer_id, answer.producer_epoch))
 }
 
 /// The committed offset of the input.
@@ -98,10 +75,13 @@ async fn copy(
     let partition = client.fetch(&input, from, true).await?;
     let read = records::read(&partition, from).map_err(ClientError::Protocol)?;
     let (mut found, _) = read;
-    found.truncate(1 + client.random.below(5));
+    // The rest at the end of a run meets no faults, and need not take long.
+    found.truncate(if client.is_over() { 100 } else { 1 + client.random.below(5) });
     let Some((last, _)) = found.last() else { return Ok(None) };
     let next = last + 1;
-    write(client, producer, &found).await?;
+    let values = found.iter().map(|(_, value)| value);
+    let batch = records::write(&[], values, (producer.0, producer.1, 0), true, client.clock.now());
+    transactions::write(client, OUTPUT, batch).await?;
     if client.random.below(5) == 0
         && let Some(late) = last_end.take()
     {
@@ -114,36 +94,11 @@ async fn copy(
         let mut known = client.shared.known.borrow_mut();
         found.iter().for_each(|(_, value)| known.decide(value));
     }
-    let request = EndTxnRequest {
-        transactional_id: ID.to_owned(),
-        producer_id: producer.0,
-        producer_epoch: producer.1,
-        committed,
-        ..Default::default()
-    };
-    let successor = end(client, &request).await?;
+    let request = transactions::ending(client, producer, committed);
+    let successor = transactions::end(client, &request).await?;
     *last_end = Some(request);
     let position = if committed { next } else { from };
     Ok(Some((position, successor)))
-}
-
-/// Writes the copies.
-async fn write(
-    client: &mut Client,
-    (id, epoch): Producer,
-    found: &[(Offset, String)],
-) -> Result<(), ClientError> {
-    let values = found.iter().map(|(_, value)| value);
-    let batch = records::write(&[], values, (id, epoch, 0), true, client.clock.now());
-    let output = TopicPartition::new(OUTPUT, 0);
-    let mut request = produce(OUTPUT, 0, batch);
-    request.transactional_id = Some(ID.to_owned());
-    retry(client, async |client| {
-        let answer = client.ask_leader(&output, &request, PRODUCE).await;
-        client.cluster.forget_leader(&output);
-        ClientError::check(answer?.responses[0].partition_responses[0].error_code, None)
-    })
-    .await
 }
 
 /// Adds the offset to the transaction.
@@ -172,43 +127,4 @@ async fn commit_offset(
         ClientError::check(answer.topics[0].partitions[0].error_code, None)
     })
     .await
-}
-
-/// Commits or aborts the transaction. Returns the id and the epoch of the next one.
-async fn end(client: &mut Client, request: &EndTxnRequest) -> Result<Producer, ClientError> {
-    retry(client, async |client| {
-        let answer = ask(client, CoordinatorKind::Transaction, request, END).await?;
-        ClientError::check(answer.error_code, None)?;
-        Ok((answer.producer_id, answer.producer_epoch))
-    })
-    .await
-}
-
-/// Sends a request to a coordinator, once.
-async fn ask<R: Request>(
-    client: &mut Client,
-    kind: CoordinatorKind,
-    request: &R,
-    version: i16,
-) -> Result<R::Response, ClientError> {
-    let node = client.cluster.coordinator(kind, ID).await?;
-    client.cluster.node(node.id).await?.send(request, version).await
-}
-
-/// Makes an attempt again while its error may pass. Now and then the client has no patience.
-async fn retry<T>(
-    client: &mut Client,
-    mut attempt: impl AsyncFnMut(&mut Client) -> Result<T, ClientError>,
-) -> Result<T, ClientError> {
-    let attempts = if client.random.below(4) == 0 { 1 } else { ATTEMPTS };
-    for _ in 1..attempts {
-        match attempt(client).await {
-            Err(ClientError::Api(error)) if !error.code.is_retriable() => {
-                return Err(ClientError::api(error.code.code(), None));
-            }
-            Err(_) => client.pause(200).await,
-            done => return done,
-        }
-    }
-    attempt(client).await
 }

@@ -5,11 +5,17 @@
 // Creates and deletes topics, and moves replicas.
 pub(super) mod administrator;
 
+// Writes to the compacted topic in transactions.
+mod bookkeeper;
+
 // Commits a group's offsets.
 mod committer;
 
 // Consumes, transforms and produces in transactions.
 mod copier;
+
+// Moves replicas between log directories.
+pub(super) mod mover;
 
 // Produces with idempotence.
 mod producer;
@@ -20,6 +26,15 @@ mod reader;
 // Records of a fetch, without those of aborted transactions.
 pub(super) mod records;
 
+// The topics and their settings.
+pub(super) mod topics;
+
+// The requests of transactions.
+mod transactions;
+
+// A member of the share group.
+pub(super) mod worker;
+
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
@@ -28,29 +43,26 @@ use std::time::Duration;
 
 use tokio::task::JoinHandle;
 
+use super::course::Features;
+use super::deliveries::Deliveries;
 use super::diary::Diary;
-use super::home::{BEGINNING, Voters, ip_of};
+use super::home::{BEGINNING, Site, ip_of};
 use super::known::Known;
+use super::ledger::Ledger;
 use crate::client::cluster::CoordinatorKind;
-use crate::client::requests::{COMMITTED, FETCH, committed, create, fetch};
-use crate::client::{ClientError, Cluster, Route, Settings};
+use crate::client::requests::{COMMITTED, FETCH, committed, fetch};
+use crate::client::{ClientError, Cluster, Connection, Route, Settings};
 use crate::clock::Clock;
 use crate::error::ErrorCode;
 use crate::random::Random;
 use crate::transport::Transport;
 use crate::transport::memory::{Host, Network};
-use crate::types::{Offset, TopicPartition};
+use crate::types::{NodeId, Offset, TopicPartition};
 use crate::wire::message::Request;
 use crate::wire::messages::fetch::PartitionData;
 use crate::wire::messages::offset_fetch::OffsetFetchResponseGroup;
 
-/// The topics with their partitions and replicas.
-pub(super) const TOPICS: [(&str, i32, i16); 4] =
-    [("apples", 2, 3), ("pears", 1, 2), (INPUT, 1, 3), (OUTPUT, 1, 3)];
-/// The records that transactions copy.
-pub(super) const INPUT: &str = "input";
-/// The copies.
-pub(super) const OUTPUT: &str = "output";
+pub(super) use topics::{INPUT, LEDGER, OUTPUT, PLUMS};
 
 /// How long a client waits for a response, and retries, in milliseconds.
 const PATIENCE_MS: u64 = 3_000;
@@ -66,30 +78,51 @@ pub(super) const CLIENTS: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 100));
 pub(super) struct Shared {
     pub(super) diary: Diary,
     pub(super) known: Rc<RefCell<Known>>,
+    pub(super) ledger: Rc<RefCell<Ledger>>,
+    pub(super) deliveries: Rc<RefCell<Deliveries>>,
     host: Host,
-    pub(super) voters: Voters,
+    site: Rc<Site>,
     /// The topics whose creation was acknowledged, and that nobody deletes.
     pub(super) kept: Rc<RefCell<Vec<String>>>,
     /// Set when the clients are to end.
     pub(super) is_over: Rc<Cell<bool>>,
     /// Set when nothing more comes for the client that copies.
     pub(super) is_fed: Rc<Cell<bool>>,
+    /// Set when the share group is done with all records.
+    pub(super) is_drained: Rc<Cell<bool>>,
     /// The successes of each client.
     pub(super) progress: Rc<RefCell<BTreeMap<&'static str, u64>>>,
 }
 
 impl Shared {
-    pub(super) fn new(diary: &Diary, network: &Network, voters: Voters) -> Self {
+    pub(super) fn new(diary: &Diary, network: &Network, site: &Site) -> Self {
         Self {
             diary: diary.clone(),
             known: Rc::new(RefCell::new(Known::new(diary.clone()))),
+            ledger: Rc::new(RefCell::new(Ledger::new(diary.clone()))),
+            deliveries: Rc::new(RefCell::new(Deliveries::new(diary.clone()))),
             host: network.host(CLIENTS),
-            voters,
+            site: Rc::new(site.clone()),
             kept: Rc::default(),
             is_over: Rc::default(),
             is_fed: Rc::default(),
+            is_drained: Rc::default(),
             progress: Rc::default(),
         }
+    }
+
+    fn settings(&self, request_timeout_ms: u64) -> Settings {
+        Settings {
+            connect_timeout_ms: 1_000,
+            request_timeout_ms,
+            route: Route { transport: Transport::Memory(self.host.clone()), ..Route::default() },
+            ..Settings::default()
+        }
+    }
+
+    /// A connection of its own to one node, which waits so many milliseconds for a response.
+    async fn connect(&self, node: NodeId, patience_ms: u64) -> Result<Connection, ClientError> {
+        Connection::open(&format!("{}:9092", ip_of(node)), self.settings(patience_ms)).await
     }
 }
 
@@ -107,13 +140,8 @@ impl Client {
         shared.progress.borrow_mut().insert(name, 0);
         let bootstrap: Vec<_> = (1..=3).map(|id| format!("{}:9092", ip_of(id))).collect();
         let mut random = Random::new(seed);
-        let settings = Settings {
-            client_id: name.to_owned(),
-            connect_timeout_ms: 1_000,
-            request_timeout_ms: if random.below(3) == 0 { HASTE_MS } else { PATIENCE_MS },
-            route: Route { transport: Transport::Memory(shared.host.clone()), ..Route::default() },
-            ..Settings::default()
-        };
+        let timeout_ms = if random.below(3) == 0 { HASTE_MS } else { PATIENCE_MS };
+        let settings = Settings { client_id: name.to_owned(), ..shared.settings(timeout_ms) };
         let patience = Duration::from_millis(PATIENCE_MS);
         Self {
             name,
@@ -139,6 +167,34 @@ impl Client {
         tokio::time::sleep(pause).await;
     }
 
+    /// The pause of a client that every run has. It is twice as long beside the clients of a feature, so that all runs
+    /// have about the same traffic, and cost about the same.
+    async fn rest(&mut self, most: usize) {
+        let Features { share_group, directories, compaction, .. } = self.shared.site.features;
+        self.pause(if share_group || directories || compaction { 2 * most } else { most }).await;
+    }
+
+    /// The node that leads a partition, as far as the client knows.
+    async fn leader(&mut self, place: &TopicPartition) -> Result<NodeId, ClientError> {
+        if self.cluster.leader(&place.topic, place.partition).is_none() {
+            self.cluster.metadata(Some(std::slice::from_ref(&place.topic)), false).await?;
+        }
+        let leader = self.cluster.leader(&place.topic, place.partition);
+        leader.ok_or_else(|| ClientError::api(ErrorCode::LeaderNotAvailable.code(), None))
+    }
+
+    /// Sends a request to the coordinator of `key`, once.
+    async fn ask_coordinator<R: Request>(
+        &mut self,
+        kind: CoordinatorKind,
+        key: &str,
+        request: &R,
+        version: i16,
+    ) -> Result<R::Response, ClientError> {
+        let node = self.cluster.coordinator(kind, key).await?;
+        self.cluster.node(node.id).await?.send(request, version).await
+    }
+
     /// Sends a request to the leader of a partition, once.
     async fn ask_leader<R: Request>(
         &mut self,
@@ -146,13 +202,7 @@ impl Client {
         request: &R,
         version: i16,
     ) -> Result<R::Response, ClientError> {
-        if self.cluster.leader(&place.topic, place.partition).is_none() {
-            self.cluster.metadata(Some(std::slice::from_ref(&place.topic)), false).await?;
-        }
-        let leader = self.cluster.leader(&place.topic, place.partition);
-        let Some(leader) = leader else {
-            return Err(ClientError::api(ErrorCode::LeaderNotAvailable.code(), None));
-        };
+        let leader = self.leader(place).await?;
         let answer = match self.cluster.node(leader).await {
             Ok(connection) => connection.send(request, version).await,
             Err(error) => Err(error),
@@ -171,8 +221,8 @@ impl Client {
     ) -> Result<OffsetFetchResponseGroup, ClientError> {
         let mut request = committed(group, topic);
         request.require_stable = true;
-        let node = self.cluster.coordinator(CoordinatorKind::Group, group).await?;
-        let mut answer = self.cluster.node(node.id).await?.send(&request, COMMITTED).await?;
+        let mut answer =
+            self.ask_coordinator(CoordinatorKind::Group, group, &request, COMMITTED).await?;
         match answer.groups.pop() {
             Some(group) => Ok(group),
             None => Err(ClientError::Protocol("the group is missing".to_owned())),
@@ -201,40 +251,43 @@ impl Client {
     }
 }
 
-/// Creates the topics. Retries until all are there.
-pub(super) async fn create_topics(shared: &Shared) {
-    let mut client = Client::new("setup", 0, shared);
-    shared.progress.borrow_mut().clear();
-    for (topic, partitions, replicas) in TOPICS {
-        loop {
-            let mut request = create(topic, partitions, &[]);
-            request.topics[0].replication_factor = replicas;
-            let answer = client.cluster.ask(&request).await;
-            let code = answer.map_or(-1, |answer| answer.topics[0].error_code);
-            if code == 0 || code == ErrorCode::TopicAlreadyExists.code() {
-                break;
-            }
-            client.pause(200).await;
-        }
-    }
+/// The tasks of the clients, in the order in which they end.
+pub(super) struct Running {
+    /// Those that end when they are told that the run is over.
+    pub(super) first: Vec<JoinHandle<()>>,
+    /// The one that copies what the first ones have written.
+    pub(super) copier: JoinHandle<()>,
+    /// The members of the share group, who also read the copies.
+    pub(super) workers: Vec<JoinHandle<()>>,
 }
 
-/// Starts all clients. The one that copies is the last.
-pub(super) fn start(random: &mut Random, shared: &Shared) -> Vec<JoinHandle<()>> {
+/// Starts all clients.
+pub(super) fn start(random: &mut Random, shared: &Shared) -> Running {
     let mut client = |name| Client::new(name, random.next_u64(), shared);
-    let apples = |partition| TopicPartition::new("apples", partition);
-    vec![
-        actix_rt::spawn(producer::run(client("producer-1"), vec![apples(0), apples(1)])),
-        actix_rt::spawn(producer::run(
-            client("producer-2"),
-            vec![apples(0), TopicPartition::new("pears", 0)],
-        )),
-        actix_rt::spawn(producer::run(client("feeder"), vec![TopicPartition::new(INPUT, 0)])),
-        actix_rt::spawn(reader::run(client("reader-1"), apples(0), false)),
-        actix_rt::spawn(reader::run(client("reader-2"), TopicPartition::new("pears", 0), false)),
-        actix_rt::spawn(reader::run(client("reader-3"), TopicPartition::new(OUTPUT, 0), true)),
+    let first_of = |topic| TopicPartition::new(topic, 0);
+    let features = shared.site.features;
+    let apples = vec![first_of("apples"), TopicPartition::new("apples", 1)];
+    let mut fruit = vec![first_of("apples"), first_of("pears")];
+    fruit.extend(features.directories.then(|| first_of(PLUMS)));
+    let mut first = vec![
+        actix_rt::spawn(producer::run(client("producer-1"), apples)),
+        actix_rt::spawn(producer::run(client("producer-2"), fruit)),
+        actix_rt::spawn(producer::run(client("feeder"), vec![first_of(INPUT)])),
+        actix_rt::spawn(reader::run(client("reader-1"), first_of("apples"), false)),
+        actix_rt::spawn(reader::run(client("reader-2"), first_of("pears"), false)),
+        actix_rt::spawn(reader::run(client("reader-3"), first_of(OUTPUT), true)),
         actix_rt::spawn(committer::run(client("committer"))),
         actix_rt::spawn(administrator::run(client("administrator"))),
-        actix_rt::spawn(copier::run(client("copier"))),
-    ]
+    ];
+    if features.directories {
+        first.push(actix_rt::spawn(mover::run(client("mover"))));
+    }
+    if features.compaction {
+        first.push(actix_rt::spawn(bookkeeper::run(client("bookkeeper-1"))));
+        first.push(actix_rt::spawn(bookkeeper::run(client("bookkeeper-2"))));
+        first.push(actix_rt::spawn(reader::run(client("reader-4"), first_of(LEDGER), true)));
+    }
+    let workers = ["worker-1", "worker-2"].into_iter().filter(|_| features.share_group);
+    let workers = workers.map(|name| actix_rt::spawn(worker::run(client(name)))).collect();
+    Running { first, copier: actix_rt::spawn(copier::run(client(copier::ID))), workers }
 }

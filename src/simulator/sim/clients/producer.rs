@@ -17,7 +17,7 @@ pub(super) async fn run(mut client: Client, places: Vec<TopicPartition>) {
     let mut sequences: BTreeMap<TopicPartition, i32> = BTreeMap::new();
     let mut next_value = 0;
     while !client.is_over() {
-        client.pause(PAUSE_MS).await;
+        client.rest(PAUSE_MS).await;
         let place = client.random.one(&places).clone();
         let count = 1 + client.random.below(4);
         let name = client.name;
@@ -57,7 +57,8 @@ async fn send(
     (producer_id, sequence): (i64, i32),
 ) -> Option<Offset> {
     // Long keys now and then, so that segments roll.
-    let key = vec![0; if client.random.below(20) == 0 { 100_000 } else { 0 }];
+    let is_large = client.shared.site.features.large_batches && client.random.below(20) == 0;
+    let key = vec![0; if is_large { 100_000 } else { 0 }];
     let now = client.clock.now();
     let records = records::write(&key, values, (producer_id, 0, sequence), false, now);
     loop {

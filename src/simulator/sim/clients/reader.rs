@@ -1,6 +1,6 @@
 //! A consumer that reads a partition, and now and then begins again.
 
-use super::{Client, records};
+use super::{Client, LEDGER, records};
 use crate::types::TopicPartition;
 
 /// The pause between two fetches, in milliseconds.
@@ -10,23 +10,28 @@ const PAUSE_MS: usize = 800;
 pub(super) async fn run(mut client: Client, place: TopicPartition, committed: bool) {
     let mut position = 0;
     while !client.is_over() {
-        client.pause(PAUSE_MS).await;
+        client.rest(PAUSE_MS).await;
         let Ok(partition) = client.fetch(&place, position, committed).await else { continue };
         match records::read(&partition, position) {
             Err(error) => client.shared.diary.find(format!("{place}@{position}: {error}")),
+            Ok((found, next)) if place.topic == LEDGER => {
+                client.shared.ledger.borrow_mut().check(client.name, position..next, &found);
+                position = next;
+            }
             Ok((found, next)) => {
                 let mut known = client.shared.known.borrow_mut();
                 for (offset, value) in &found {
-                    if committed {
-                        known.check_decided(&place, value);
+                    match committed {
+                        true => known.learn_committed(&place, *offset, value, "consumed"),
+                        false => known.learn(&place, *offset, value, "consumed"),
                     }
-                    known.learn(&place, *offset, value, "consumed");
                 }
                 position = next;
             }
         }
         client.succeeded();
-        if client.random.below(50) == 0 {
+        // Compaction changes what was read before.
+        if client.random.below(if place.topic == LEDGER { 8 } else { 50 }) == 0 {
             position = 0;
         }
     }

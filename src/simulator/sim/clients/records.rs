@@ -34,16 +34,29 @@ pub(in crate::sim) fn read(
     partition: &PartitionData,
     from: Offset,
 ) -> Result<(Vec<(Offset, String)>, Offset), String> {
-    let mut begun = partition.aborted_transactions.clone().unwrap_or_default();
-    begun.sort_by_key(|transaction| transaction.first_offset);
+    let aborted = partition.aborted_transactions.iter().flatten();
+    let aborted = aborted.map(|one| (one.first_offset, one.producer_id)).collect();
+    parse(partition.records.as_deref().unwrap_or_default(), aborted, from)
+}
+
+/// The same for bare batches. `begun` has the first offset and the producer of each aborted transaction.
+///
+/// # Errors
+/// Bytes that are no records.
+pub(in crate::sim) fn parse(
+    batches: &[u8],
+    mut begun: Vec<(Offset, i64)>,
+    from: Offset,
+) -> Result<(Vec<(Offset, String)>, Offset), String> {
+    begun.sort_unstable();
     let (mut begun, mut aborted) = (begun.into_iter().peekable(), BTreeSet::new());
     let (mut found, mut next) = (Vec::new(), from);
-    for batch in split(partition.records.as_deref().unwrap_or_default()) {
+    for batch in split(batches) {
         let batch = batch.map_err(|error| error.to_string())?;
         batch.check_crc().map_err(|error| error.to_string())?;
         let header = batch.header();
-        while let Some(one) = begun.next_if(|one| one.first_offset <= header.last_offset()) {
-            aborted.insert(one.producer_id);
+        while let Some((_, producer)) = begun.next_if(|(first, _)| *first <= header.last_offset()) {
+            aborted.insert(producer);
         }
         next = next.max(header.next_offset());
         if header.is_control() {

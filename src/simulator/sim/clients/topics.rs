@@ -1,0 +1,115 @@
+//! The topics of a run, and the settings that are made before the clients start.
+
+use super::{Client, Shared, worker};
+use crate::client::requests::create;
+use crate::error::ErrorCode;
+use crate::metadata::configs::ResourceType;
+use crate::sim::home::Site;
+use crate::types::TopicPartition;
+use crate::wire::messages::create_topics::{CreatableReplicaAssignment, CreateTopicsRequest};
+use crate::wire::messages::incremental_alter_configs::{
+    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
+};
+
+/// The records that transactions copy.
+pub(in crate::sim) const INPUT: &str = "input";
+/// The copies.
+pub(in crate::sim) const OUTPUT: &str = "output";
+/// The compacted topic.
+pub(in crate::sim) const LEDGER: &str = "ledger";
+/// The topic with a single replica, in clusters with several log directories. Each batch is synced.
+pub(in crate::sim) const PLUMS: &str = "plums";
+
+/// The topics of a cluster, each with its number of partitions and replicas.
+fn topics(site: &Site) -> Vec<(&'static str, i32, i16)> {
+    let mut topics = vec![("apples", 2, 3), ("pears", 1, 2), (INPUT, 1, 3), (OUTPUT, 1, 3)];
+    topics.extend(site.features.compaction.then_some((LEDGER, 1, 3)));
+    topics.extend(site.features.directories.then_some((PLUMS, 1, 1)));
+    topics
+}
+
+/// All partitions of these topics.
+pub(in crate::sim) fn partitions(site: &Site) -> Vec<TopicPartition> {
+    let of = |(topic, count, _)| (0..count).map(move |at| TopicPartition::new(topic, at));
+    topics(site).into_iter().flat_map(of).collect()
+}
+
+/// The partitions that the share group reads.
+pub(in crate::sim) fn shared_partitions(site: &Site) -> Vec<TopicPartition> {
+    let mut places = partitions(site);
+    places.retain(|place| {
+        site.features.share_group && [INPUT, OUTPUT, LEDGER].contains(&&*place.topic)
+    });
+    places
+}
+
+/// Creates the topics and makes the settings. Retries until all are there.
+pub(in crate::sim) async fn set_up(shared: &Shared, seed: u64) {
+    let mut client = Client::new("setup", seed, shared);
+    shared.progress.borrow_mut().clear();
+    for topic in topics(&shared.site) {
+        let request = creation(&mut client, topic);
+        loop {
+            let answer = client.cluster.ask(&request).await;
+            let code = answer.map_or(-1, |answer| answer.topics[0].error_code);
+            if code == 0 || code == ErrorCode::TopicAlreadyExists.code() {
+                break;
+            }
+            client.pause(200).await;
+        }
+    }
+    if shared.site.features.share_group {
+        let settings =
+            [("share.auto.offset.reset", "earliest"), ("share.isolation.level", "read_committed")];
+        set(&mut client, ResourceType::GROUP, worker::GROUP, &settings).await;
+    }
+    if shared.site.features.directories && client.random.below(2) == 0 {
+        // Moves of long logs take seconds then, and meet more faults.
+        let settings = [("replica.alter.log.dirs.io.max.bytes.per.second", "500000")];
+        set(&mut client, ResourceType::BROKER, "", &settings).await;
+    }
+}
+
+fn creation(
+    client: &mut Client,
+    (topic, count, replicas): (&str, i32, i16),
+) -> CreateTopicsRequest {
+    let settings: &[_] = match topic {
+        LEDGER => &[
+            ("cleanup.policy", "compact"),
+            ("segment.ms", *client.random.one(&["1500", "4000", "12000"])),
+            // As in Kafka, a replica that is away for longer misses tombstones and markers.
+            ("delete.retention.ms", "86400000"),
+        ],
+        PLUMS => &[("flush.messages", "1"), ("min.insync.replicas", "1")],
+        _ => &[],
+    };
+    let mut request = create(topic, count, settings);
+    let created = &mut request.topics[0];
+    created.replication_factor = replicas;
+    if let Some(node) = client.shared.site.sole_keeper.filter(|_| topic == PLUMS) {
+        (created.num_partitions, created.replication_factor) = (-1, -1);
+        created.assignments =
+            vec![CreatableReplicaAssignment { broker_ids: vec![node], ..Default::default() }];
+    }
+    request
+}
+
+async fn set(client: &mut Client, kind: ResourceType, name: &str, settings: &[(&str, &str)]) {
+    let config = |(name, value): &(&str, &str)| AlterableConfig {
+        name: (*name).to_owned(),
+        value: Some((*value).to_owned()),
+        ..Default::default()
+    };
+    let resource = AlterConfigsResource {
+        resource_type: kind.0,
+        resource_name: name.to_owned(),
+        configs: settings.iter().map(config).collect(),
+        ..Default::default()
+    };
+    let request =
+        IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
+    while !client.cluster.ask(&request).await.is_ok_and(|told| told.responses[0].error_code == 0) {
+        client.pause(200).await;
+    }
+}

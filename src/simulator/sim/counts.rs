@@ -1,0 +1,76 @@
+//! How often the things that a simulation is about have really happened. A run without findings says little if they
+//! have not.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+/// Something that is counted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Event {
+    PowerFailure,
+    Delivery,
+    Redelivery,
+    Acceptance,
+    LastDelivery,
+    DeliveryByFormerLeader,
+    ShareLeaderFailure,
+    Move,
+    MoveWithoutController,
+    DeathInMove,
+    DiskDeath,
+    StartWithoutDisk,
+    DiskReplacement,
+    Commit,
+    Abort,
+    CompactedRecord,
+    PowerFailureInCompaction,
+    PowerFailureAfterCleanStart,
+    Audit,
+}
+
+const TEXTS: [(Event, &str); 19] = [
+    (Event::PowerFailure, "power failures"),
+    (Event::Delivery, "share groups: records delivered"),
+    (Event::Redelivery, "share groups: records delivered again"),
+    (Event::Acceptance, "share groups: acceptances confirmed"),
+    (Event::LastDelivery, "share groups: records at their delivery limit"),
+    (Event::DeliveryByFormerLeader, "share groups: accepted records from a replaced leader"),
+    (Event::ShareLeaderFailure, "share groups: aimed failures of leaders"),
+    (Event::Move, "log directories: replicas moved"),
+    (Event::MoveWithoutController, "log directories: nodes that began moves without a controller"),
+    (Event::DeathInMove, "log directories: nodes that died in a move"),
+    (Event::DiskDeath, "log directories: disks that died"),
+    (Event::StartWithoutDisk, "log directories: starts without a disk"),
+    (Event::DiskReplacement, "log directories: single disks replaced"),
+    (Event::Commit, "compaction: transactions committed"),
+    (Event::Abort, "compaction: transactions aborted"),
+    (Event::CompactedRecord, "compaction: committed records removed"),
+    (Event::PowerFailureInCompaction, "compaction: power failures in its middle"),
+    (Event::PowerFailureAfterCleanStart, "compaction: power failures soon after a clean start"),
+    (Event::Audit, "compaction: replicas read from inside"),
+];
+
+/// The counts of one run, or of many. Displayed with one line for each kind of event.
+#[derive(Clone, Debug, Default)]
+pub struct Counts(BTreeMap<Event, u64>);
+
+impl Counts {
+    /// Adds the counts of another run.
+    pub fn add(&mut self, other: &Self) {
+        other.0.iter().for_each(|(event, times)| self.count(*event, *times));
+    }
+
+    pub(super) fn count(&mut self, event: Event, times: u64) {
+        *self.0.entry(event).or_default() += times;
+    }
+
+    pub(super) fn of(&self, event: Event) -> u64 {
+        self.0.get(&event).copied().unwrap_or(0)
+    }
+}
+
+impl fmt::Display for Counts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        TEXTS.iter().try_for_each(|(event, text)| writeln!(f, "{:>9} {text}", self.of(*event)))
+    }
+}
