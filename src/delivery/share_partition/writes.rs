@@ -13,6 +13,7 @@ use tokio::sync::oneshot;
 
 use super::partition::{SharePartition, SharedState};
 use crate::error::ErrorCode;
+use crate::faults;
 use crate::types::Offset;
 use crate::wire::messages::write_share_group_state::{
     PartitionData, StateBatch, WriteShareGroupStateRequest, WriteShareGroupStateResponse,
@@ -89,6 +90,7 @@ impl SharePartition {
             self.write(state, Write { changes, reply: Some(reply) });
             result
         });
+        let result = result.filter(|_| !faults::is_planted("accepted-before-stored"));
         async move {
             let Some(result) = result else { return Ok(()) };
             // The sender is dropped when the share partition ends.

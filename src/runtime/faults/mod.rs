@@ -13,7 +13,7 @@ pub use points::{Held, hold, pass, plant};
 
 /// Every mistake that can be planted.
 #[cfg(any(debug_assertions, feature = "faults"))]
-pub const PLANTED: [&str; 10] = [
+pub const PLANTED: [&str; 13] = [
     "acknowledged-before-replicated",
     "no-deduplication-after-election",
     "high-watermark-ahead",
@@ -24,6 +24,9 @@ pub const PLANTED: [&str; 10] = [
     "fenced-broker-leads",
     "snapshot-without-tail",
     "end-applied-twice",
+    "accepted-before-stored",
+    "aborted-value-replaces",
+    "compacted-not-synced",
 ];
 
 /// No mistake can be planted in a released binary.

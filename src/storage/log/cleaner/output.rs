@@ -21,6 +21,7 @@ use super::super::segment::{Newest, Place, Segment};
 use super::super::txn_index::{AbortedTxn, TxnIndex};
 use crate::encryption::{DataKey, Nonces, OVERHEAD};
 use crate::error::Error;
+use crate::faults;
 use crate::types::{Millis, Offset};
 use crate::wire::records::{BatchHeader, NO_TIMESTAMP};
 
@@ -185,7 +186,10 @@ impl Output {
         }
         self.aborted.sync(files, || self.path(TXN_INDEX))?;
         files.set_modified(&self.path(LOG), modified)?;
-        Ok(self.file.fdatasync()?)
+        if !faults::is_planted("compacted-not-synced") {
+            self.file.fdatasync()?;
+        }
+        Ok(())
     }
 
     /// The finished segment, which will replace `segments`.

@@ -19,6 +19,7 @@ use super::records::{control_type, each};
 use super::transactions::Transactions;
 use super::{Candidate, Pace, stopped};
 use crate::error::Error;
+use crate::faults;
 use crate::types::{Millis, Offset};
 use crate::wire::records::{Batch, BatchHeader};
 
@@ -161,7 +162,9 @@ impl Work {
             stats.mapped_bytes += batch.bytes().len() as u64;
             if header.is_control() {
                 transactions.control(header, control_type(batch)?);
-            } else if !transactions.is_aborted(header) {
+            } else if !transactions.is_aborted(header)
+                || faults::is_planted("aborted-value-replaces")
+            {
                 each(batch, |record| {
                     if let Some(key) = record.key.filter(|_| record.offset >= from) {
                         full = !map.put(key, record.offset);
