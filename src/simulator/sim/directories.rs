@@ -6,7 +6,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use super::clients::mover;
+use super::clients::{PLUMS, mover};
 use super::counts::Event;
 use super::home::DISKS;
 use super::world::World;
@@ -29,7 +29,7 @@ impl World {
         self.pause(4_000).await;
         self.die(node);
         self.network.mend();
-        self.return_after_moves(node).await;
+        self.return_after_moves(node, to).await;
     }
 
     /// A node dies in one of the calls that make a copy, or that put it in the place of the log.
@@ -49,7 +49,7 @@ impl World {
         if self.wait_for_crash(node, MOVE_MAX).await {
             self.diary.count(Event::DeathInMove, 1);
             self.die(node);
-            self.return_after_moves(node).await;
+            self.return_after_moves(node, to).await;
         }
     }
 
@@ -62,15 +62,19 @@ impl World {
         let mut replicas = self.homes[node].node.as_ref()?.replicas().all();
         replicas.sort_unstable_by(|one, other| one.name.cmp(&other.name));
         self.random.shuffle(&mut replicas);
+        replicas.sort_by_key(|replica| replica.name.topic != PLUMS);
         // At least the first one really moves.
         let to = DISKS[usize::from(replicas.first()?.log_dir() == 0)];
         Some((node, to, replicas.iter().map(|replica| replica.name.clone()).collect()))
     }
 
-    async fn return_after_moves(&mut self, node: usize) {
+    /// Starts a node again, mostly without a disk: rather without the one that its replicas have moved `to`.
+    async fn return_after_moves(&mut self, node: usize, to: &'static str) {
         self.pause(1_000).await;
-        if self.random.below(3) > 0 {
-            self.take_disk(node);
+        match self.random.below(3) {
+            0 => self.take_disk(node, to),
+            1 => self.take_any_disk(node),
+            _ => {}
         }
         self.start(node);
     }
@@ -79,7 +83,7 @@ impl World {
     pub(super) fn kill_disk(&mut self) {
         let Some(node) = self.one(true) else { return };
         if self.may_die(node) && !self.homes[node].lacks_disk() {
-            self.take_disk(node);
+            self.take_any_disk(node);
             self.homes[node].has_bad_disk = true;
             self.diary.count(Event::DiskDeath, 1);
         }
@@ -90,13 +94,17 @@ impl World {
         let Some(node) = self.one(false).or_else(|| self.one(true)) else { return };
         if self.may_die(node) && !self.homes[node].lacks_disk() {
             self.stop_node(node).await;
-            self.take_disk(node);
+            self.take_any_disk(node);
             self.start(node);
         }
     }
 
-    fn take_disk(&mut self, node: usize) {
+    fn take_any_disk(&mut self, node: usize) {
         let disk = *self.random.one(&DISKS);
+        self.take_disk(node, disk);
+    }
+
+    fn take_disk(&mut self, node: usize, disk: &'static str) {
         self.diary.note(format!("the disk {disk} of node {} is dead", self.homes[node].id));
         self.homes[node].set_dead_disk(Some(disk));
     }
