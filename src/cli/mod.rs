@@ -18,7 +18,8 @@ mod sim;
 mod status;
 mod storage;
 
-use vltava_tools::cli::{Command, TOOLS, argparse, client_config, complain, releases, say, tool};
+use vltava_tools::cli::clients::client_config;
+use vltava_tools::cli::{Command, TOOLS, argparse, complain, releases, say, tool};
 
 const USAGE: &str = "\
 usage: vltava COMMAND [OPTIONS]

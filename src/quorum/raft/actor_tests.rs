@@ -12,7 +12,7 @@ use super::Quorum;
 use super::actor::{QuorumActor, QuorumSpec};
 use super::events::{QuorumEvent, VersionedRecord};
 use super::handle::{LogQuery, SnapshotQuery};
-use super::shape::OffsetAndEpoch;
+use super::machine::shape::OffsetAndEpoch;
 use super::store::{Store, StoreSettings};
 use super::testing::Network;
 use super::voters::{ReplicaKey, VoterSet};

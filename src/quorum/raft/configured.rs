@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::io;
 
 use crate::error::Error;
-use crate::raft::history::History;
+use crate::raft::machine::history::History;
 use crate::raft::quorum_state::{self, ElectionState};
 use crate::raft::store::Store;
 use crate::types::NodeId;

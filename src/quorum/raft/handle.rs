@@ -23,12 +23,12 @@ use crate::metadata::Image;
 use crate::metrics::{Leading, QuorumMetrics};
 use crate::raft::actor::QuorumActor;
 use crate::raft::events::{QuorumEvent, VersionedRecord};
-use crate::raft::leader::Described;
+use crate::raft::machine::leader::Described;
+use crate::raft::machine::role::Role;
+use crate::raft::machine::shape::{Compared, OffsetAndEpoch};
+use crate::raft::machine::step::{ElectionAnswer, ElectionRequest};
 use crate::raft::machine::{LeaderAndEpoch, Machine};
 use crate::raft::presence::Presence;
-use crate::raft::role::Role;
-use crate::raft::shape::{Compared, OffsetAndEpoch};
-use crate::raft::step::{ElectionAnswer, ElectionRequest};
 use crate::raft::voters::{ReplicaKey, VoterSet};
 use crate::supervision::{Handle, Port, Refused};
 use crate::types::{LeaderEpoch, Millis, NONE, NodeId, Offset};
@@ -526,10 +526,10 @@ async fn moved_beyond(view: &Arc<PartitionView>, committed: Offset, end: Option<
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::history::History;
+    use crate::raft::machine::history::History;
+    use crate::raft::machine::shape::Shape;
+    use crate::raft::machine::step::{Event, Voted};
     use crate::raft::quorum_state::ElectionState;
-    use crate::raft::shape::Shape;
-    use crate::raft::step::{Event, Voted};
     use crate::raft::tests::settings;
     use crate::random::Random;
 

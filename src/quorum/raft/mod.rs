@@ -1,6 +1,6 @@
 //! The metadata quorum (KRaft, KIP-595): one replicated log from which every node builds its image of the cluster.
 //!
-//! The pure part is [`machine::Machine`]: `step(event, now)` gives [`step::Effect`]s. A node has one [`role::Role`].
+//! The pure part is [`machine::Machine`]: `step(event, now)` gives [`machine::step::Effect`]s. A node has one [`machine::role::Role`].
 //! The [`voters::VoterSet`] is written in the log itself (KIP-853) or fixed in the configuration. Epoch, leader and
 //! vote of a node are its [`quorum_state`], on the disk before a message that rests on them leaves.
 //!
@@ -10,10 +10,10 @@
 //!
 //! # In which order to read
 //!
-//! 1. [`voters`] and [`shape`]: the members, and the outline of a log (start, end, epochs), which is all that a
+//! 1. [`voters`] and [`machine::shape`]: the members, and the outline of a log (start, end, epochs), which is all that a
 //!    decision needs.
-//! 2. [`step`]: events and effects, the whole interface of the machine on one page.
-//! 3. [`role`], [`machine`], `elections`, `transitions` and `following`, and [`leader`]; [`history`], `changes` and
+//! 2. [`machine::step`]: events and effects, the whole interface of the machine on one page.
+//! 3. [`machine::role`], [`machine`], `elections`, `transitions` and `following`, and [`machine::leader`]; [`machine::history`], `changes` and
 //!    `membership` for voters that come and go.
 //! 4. [`store`]: the files; [`batch`], [`control`] and [`quorum_state`] are their contents. `repair` mends them before
 //!    they are opened: the log with `log_repair`, the latest snapshot with `snapshot_backup`. `configured` compares the
@@ -46,7 +46,7 @@
 //! The controller proposes it ([`Quorum::propose`]) in the epoch that it believes it leads, at the offset that it
 //! believes to be next: if either is wrong the whole decision rests on an outdated state, and is refused. The machine
 //! gives it its offset; the actor encodes it and gathers what else waits; one write wakes the followers' fetches, and
-//! one sync later the machine is told ([`step::Event::Synced`]). When a majority has the record on its disks the high
+//! one sync later the machine is told ([`machine::step::Event::Synced`]). When a majority has the record on its disks the high
 //! watermark passes it, and the proposal is answered. In the same order every subscriber is told of the committed
 //! batch: the controller itself, which applies it to its own state only now, and the broker's publisher, which makes
 //! images of it.
@@ -70,34 +70,14 @@
 // The voters.
 pub mod voters;
 
-// The voters by offset, and their changes.
-mod changes;
-pub mod history;
-mod membership;
-
 // The election state: Kafka's `quorum-state` file.
 pub mod quorum_state;
 
 // Changes of the configured voters.
 mod configured;
 
-// The progress of the replicas, as the leader sees it.
-pub mod leader;
-
-// Start, end and epochs of a log.
-pub mod shape;
-
-// The roles and their transitions.
-pub mod role;
-
-// Events in, effects out.
-pub mod step;
-
 // The decisions.
-mod elections;
-mod following;
 pub mod machine;
-mod transitions;
 
 // News of the metadata log, for subscribers.
 pub mod events;
@@ -121,23 +101,12 @@ pub mod store;
 
 // A subscriber of the committed log, told at its own pace.
 mod subscriber;
-mod telling;
-
-// The state of the actor while its files are open.
-mod core;
 
 // The actor.
 pub mod actor;
-mod writer;
 
 // Connections to other nodes.
 pub mod peers;
-
-// The actor's requests to other nodes, and its answers to theirs.
-mod changer;
-mod fetcher;
-mod incoming;
-mod messenger;
 
 // The handle on the actor.
 pub mod handle;

@@ -10,7 +10,7 @@ use super::Quorum;
 use super::actor::{QuorumActor, QuorumSpec};
 use super::actor_tests::{image, leads, no_op, spec, start, topic, write_five};
 use super::handle::SnapshotQuery;
-use super::shape::OffsetAndEpoch;
+use super::machine::shape::OffsetAndEpoch;
 use super::store::StoreSettings;
 use super::testing::Network;
 use super::voters::ReplicaKey;

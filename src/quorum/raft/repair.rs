@@ -8,9 +8,9 @@ use crate::error::Error;
 use crate::log::files::Files;
 use crate::metadata::store::SnapshotBackup;
 use crate::raft::actor::QuorumActor;
-use crate::raft::history::History;
 use crate::raft::log_repair;
-use crate::raft::shape::OffsetAndEpoch;
+use crate::raft::machine::history::History;
+use crate::raft::machine::shape::OffsetAndEpoch;
 use crate::raft::snapshot_backup;
 use crate::types::METADATA_TOPIC;
 

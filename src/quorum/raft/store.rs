@@ -29,9 +29,9 @@ use crate::metadata::{Image, Provenance};
 use crate::raft::batch::{self, Decoded};
 use crate::raft::control::{Control, voters_of};
 use crate::raft::events::CommittedBatch;
-use crate::raft::history::History;
+use crate::raft::machine::history::History;
+use crate::raft::machine::shape::{OffsetAndEpoch, Shape};
 use crate::raft::quorum_state::{self, ElectionState};
-use crate::raft::shape::{OffsetAndEpoch, Shape};
 use crate::types::{METADATA_TOPIC, Millis, NONE, Offset, TopicPartition, Uuid};
 
 /// How much is read from the log at once.

@@ -9,9 +9,9 @@ use parking_lot::Mutex;
 
 use super::Quorum;
 use super::handle::{FetchOutcome, LogQuery, SnapshotQuery};
+use super::machine::shape::OffsetAndEpoch;
+use super::machine::step::{ElectionAnswer, ElectionRequest, VoterChange};
 use super::peers::{Address, Answer, Peers};
-use super::shape::OffsetAndEpoch;
-use super::step::{ElectionAnswer, ElectionRequest, VoterChange};
 use super::voters::{Endpoint, KRAFT_VERSIONS, ReplicaKey, Voter};
 use crate::client::ClientError;
 use crate::error::ErrorCode;

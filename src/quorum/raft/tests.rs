@@ -5,12 +5,12 @@ use std::fmt::Write as _;
 use goldenscript::Command;
 
 use super::control::Control;
-use super::history::History;
+use super::machine::history::History;
+use super::machine::role::Role;
+use super::machine::shape::{OffsetAndEpoch, Shape};
+use super::machine::step::{Effect, ElectionRequest, Event, Fetched, Voted, VoterChange};
 use super::machine::{LeaderAndEpoch, Machine, Settings};
 use super::quorum_state::ElectionState;
-use super::role::Role;
-use super::shape::{OffsetAndEpoch, Shape};
-use super::step::{Effect, ElectionRequest, Event, Fetched, Voted, VoterChange};
 use super::voters::{Endpoint, KRAFT_VERSIONS, ReplicaKey, Voter, VoterSet};
 use crate::random::Random;
 use crate::testing::{Outcome, scripts};

@@ -5,7 +5,7 @@
 
 use std::sync::atomic::Ordering;
 
-use super::committing::Commit;
+use super::actor::committing::Commit;
 use super::machine::{Altered, Progress, Proposal};
 use super::replica::Replica;
 use crate::error::ErrorCode;

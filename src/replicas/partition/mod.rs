@@ -52,11 +52,6 @@ pub mod table;
 // The actor that owns and writes the log.
 mod actor;
 pub mod append;
-mod committing;
-mod inbox;
-mod lifecycle;
-mod syncing;
-mod verifying;
 
 // The replica among the others of its partition.
 pub mod damage;

@@ -13,11 +13,11 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+use super::actor::inbox::{Inbox, Notice};
+use super::actor::lifecycle::{Open, Rest};
 use super::actor::{Exchange, ExchangeWork, PartitionActor, WithLog};
 use super::append::Append;
 use super::damage::Damage;
-use super::inbox::{Inbox, Notice};
-use super::lifecycle::{Open, Rest};
 use super::machine::Machine;
 use super::settings::ReplicaSettings;
 use crate::error::ErrorCode;

@@ -17,8 +17,8 @@ use actix::fut::{ActorFutureExt, wrap_future};
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler};
 use arc_swap::ArcSwap;
 
+use super::actor::syncing::rewrite_unsynced;
 use super::replica::Replica;
-use super::syncing::rewrite_unsynced;
 use super::table::PartitionTable;
 use super::upkeep::{Schedule, Task};
 use crate::clock::Clock;

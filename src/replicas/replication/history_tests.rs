@@ -50,7 +50,7 @@ impl Broker {
     }
 }
 
-/// The leader's answer for one partition, as `api::fetch_read` gives it.
+/// The leader's answer for one partition, as `api::handlers::fetch_read` gives it.
 fn answer(view: &PartitionView, asked: &Asked) -> Result<PartitionData, ErrorCode> {
     match view.leader_epoch() {
         epoch if asked.leader_epoch < epoch => return Err(ErrorCode::FencedLeaderEpoch),

@@ -4,7 +4,7 @@
 //! of the login are accepted until it succeeds. Where sessions end (`connections.max.reauth.ms`, or a token's end), the
 //! client logs in again on the same connection before that, as the same user and by the same mechanism (KIP-368).
 //!
-//! The state of one connection; [`sasl`](super::sasl) has the requests.
+//! The state of one connection; [`sasl`](super::handlers::sasl) has the requests.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};

@@ -11,7 +11,7 @@ use super::permissions::Permission;
 use crate::controller::handle::ControllerHandle;
 use crate::error::{ApiError, ErrorCode};
 use crate::raft::machine::LeaderAndEpoch;
-use crate::raft::step::{ElectionAnswer, ElectionRequest, VoterChange};
+use crate::raft::machine::step::{ElectionAnswer, ElectionRequest, VoterChange};
 use crate::types::{METADATA_TOPIC, NONE, NodeId};
 use crate::wire::message::Request;
 

@@ -8,7 +8,7 @@
 //! is cut off from the cluster, the producer may have gone on with its successor.
 
 use super::context::{Call, Context};
-use super::write_txn_markers;
+use super::handlers::write_txn_markers;
 use crate::coordinator::together::together;
 use crate::error::ErrorCode;
 use crate::transaction::request::{TransactionReply, TransactionRequest};

@@ -1,9 +1,9 @@
 //! Lists and deletions of the groups of one type, for `kafka-share-groups` and `kafka-streams-groups`.
 
-use super::consumer_groups::delete::delete_one;
-use super::consumer_groups::list::filter;
-use super::consumer_groups::{Failure, column, print_error, width};
-use super::groups::every_group;
+use super::kafka::consumer_groups::delete::delete_one;
+use super::kafka::consumer_groups::list::filter;
+use super::kafka::consumer_groups::{Failure, column, print_error, width};
+use super::kafka::groups::every_group;
 use super::options::{Exception, Given};
 use super::{say, tool};
 use crate::client::{ClientError, Cluster};

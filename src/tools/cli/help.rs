@@ -29,7 +29,7 @@ pub const HELP: &[(&str, &[&str])] = &[
     ("delegation-tokens", &[include_str!("usage/delegation-tokens.txt")]),
     ("delete-records", &[include_str!("usage/delete-records.txt")]),
     ("drain", &[include_str!("usage/drain.txt")]),
-    ("dump-log", &[include_str!("dump_log/usage.txt")]),
+    ("dump-log", &[include_str!("kafka/dump_log/usage.txt")]),
     ("e2e-latency", &[include_str!("usage/e2e-latency.txt")]),
     (
         "features",

@@ -1,64 +1,21 @@
 //! Kafka's tools, and our own tools for clusters. A tool prints what Kafka's tool prints and ends with its exit code.
 
-mod acls;
 pub mod argparse;
-mod backup;
-mod broker_api_versions;
-mod brokers;
-mod client_compatibility_test;
-pub mod client_config;
-mod client_metrics;
-mod cluster;
-mod cluster_status;
-mod command;
-mod configs;
-mod console_consumer;
-mod console_producer;
-mod consumer;
-mod consumer_groups;
-mod consumer_perf_test;
-mod delegation_tokens;
-mod delete_records;
-mod drain;
-mod dump_log;
-mod e2e_latency;
-mod features;
-mod get_offsets;
+pub mod clients;
 mod group_types;
-mod groups;
 mod hash_order;
 mod help;
 mod json;
-mod leader_election;
-mod log_dirs;
-mod metadata_quorum;
-mod metadata_shell;
+mod kafka;
 mod options;
+mod own;
 mod pace;
-mod producer;
-mod producer_perf_test;
-mod progress;
-mod reassign_partitions;
-mod rebalance;
 pub mod releases;
-mod replica_verification;
-mod roll;
 mod separator;
 mod settings;
-mod share_consumer;
-mod share_consumer_perf_test;
-mod share_groups;
-mod streams_groups;
 mod time;
 pub mod tool;
-mod topics;
-mod transactions;
-mod units;
 mod user_file;
-mod verifiable_consumer;
-mod verifiable_producer;
-mod verifiable_share_consumer;
-mod why;
 
 pub use help::HELP;
 
@@ -67,45 +24,45 @@ pub type Command = (&'static str, fn(&[String]) -> i32);
 
 /// Every tool.
 pub static TOOLS: &[Command] = &[
-    ("dump-log", dump_log::run),
-    ("backup", backup::run_backup),
-    ("restore", backup::run_restore),
-    ("topics", topics::run),
-    ("acls", acls::run),
-    ("configs", configs::run),
-    ("console-consumer", console_consumer::run),
-    ("consumer-groups", consumer_groups::run),
-    ("groups", groups::run),
-    ("console-producer", console_producer::run),
-    ("get-offsets", get_offsets::run),
-    ("delete-records", delete_records::run),
-    ("log-dirs", log_dirs::run),
-    ("broker-api-versions", broker_api_versions::run),
-    ("leader-election", leader_election::run),
-    ("reassign-partitions", reassign_partitions::run),
-    ("producer-perf-test", producer_perf_test::run),
-    ("consumer-perf-test", consumer_perf_test::run),
-    ("e2e-latency", e2e_latency::run),
-    ("verifiable-producer", verifiable_producer::run),
-    ("verifiable-consumer", verifiable_consumer::run),
-    ("cluster", cluster::run),
-    ("client-metrics", client_metrics::run),
-    ("console-share-consumer", console_consumer::run_share),
-    ("share-consumer-perf-test", share_consumer_perf_test::run),
-    ("verifiable-share-consumer", verifiable_share_consumer::run),
-    ("share-groups", share_groups::run),
-    ("streams-groups", streams_groups::run),
-    ("client-compatibility-test", client_compatibility_test::run),
-    ("replica-verification", replica_verification::run),
-    ("delegation-tokens", delegation_tokens::run),
-    ("transactions", transactions::run),
-    ("features", features::run),
-    ("metadata-quorum", metadata_quorum::run),
-    ("metadata-shell", metadata_shell::run),
-    ("drain", drain::run),
-    ("rebalance", rebalance::run),
-    ("roll", roll::run),
-    ("why", why::run),
+    ("dump-log", kafka::dump_log::run),
+    ("backup", own::backup::run_backup),
+    ("restore", own::backup::run_restore),
+    ("topics", kafka::topics::run),
+    ("acls", kafka::acls::run),
+    ("configs", kafka::configs::run),
+    ("console-consumer", kafka::console_consumer::run),
+    ("consumer-groups", kafka::consumer_groups::run),
+    ("groups", kafka::groups::run),
+    ("console-producer", kafka::console_producer::run),
+    ("get-offsets", kafka::get_offsets::run),
+    ("delete-records", kafka::delete_records::run),
+    ("log-dirs", kafka::log_dirs::run),
+    ("broker-api-versions", kafka::broker_api_versions::run),
+    ("leader-election", kafka::leader_election::run),
+    ("reassign-partitions", kafka::reassign_partitions::run),
+    ("producer-perf-test", kafka::producer_perf_test::run),
+    ("consumer-perf-test", kafka::consumer_perf_test::run),
+    ("e2e-latency", kafka::e2e_latency::run),
+    ("verifiable-producer", kafka::verifiable_producer::run),
+    ("verifiable-consumer", kafka::verifiable_consumer::run),
+    ("cluster", kafka::cluster::run),
+    ("client-metrics", kafka::client_metrics::run),
+    ("console-share-consumer", kafka::console_consumer::run_share),
+    ("share-consumer-perf-test", kafka::share_consumer_perf_test::run),
+    ("verifiable-share-consumer", kafka::verifiable_share_consumer::run),
+    ("share-groups", kafka::share_groups::run),
+    ("streams-groups", kafka::streams_groups::run),
+    ("client-compatibility-test", kafka::client_compatibility_test::run),
+    ("replica-verification", kafka::replica_verification::run),
+    ("delegation-tokens", kafka::delegation_tokens::run),
+    ("transactions", kafka::transactions::run),
+    ("features", kafka::features::run),
+    ("metadata-quorum", kafka::metadata_quorum::run),
+    ("metadata-shell", kafka::metadata_shell::run),
+    ("drain", own::drain::run),
+    ("rebalance", own::rebalance::run),
+    ("roll", own::roll::run),
+    ("why", own::why::run),
 ];
 
 /// Writes to standard output. Errors are ignored: the reader may be gone.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::argparse::{self, Parsed};
-use super::client_config::{Client, ClientConfig};
+use super::clients::client_config::{Client, ClientConfig};
 use super::options::{Exception, Given, Stop, Usage};
 use super::{complain, say, time, user_file};
 use crate::client::{ClientError, Cluster};

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use crate::error::ErrorCode;
 use crate::raft::control::Control;
-use crate::raft::history::History;
 use crate::raft::machine::Machine;
+use crate::raft::machine::history::History;
+use crate::raft::machine::role::Role;
+use crate::raft::machine::shape::{Compared, OffsetAndEpoch, Shape};
+use crate::raft::machine::step::Fetched;
 use crate::raft::quorum_state::ElectionState;
-use crate::raft::role::Role;
-use crate::raft::shape::{Compared, OffsetAndEpoch, Shape};
-use crate::raft::step::Fetched;
 use crate::raft::voters::{ReplicaKey, VoterSet};
 use crate::types::{LeaderEpoch, Millis, NodeId, Offset, Uuid};
 

@@ -3,9 +3,9 @@
 use super::checker::{Node, at, len};
 use super::{Happening, World};
 use crate::raft::machine::Machine;
-use crate::raft::role::Role;
-use crate::raft::shape::OffsetAndEpoch;
-use crate::raft::step::Event;
+use crate::raft::machine::role::Role;
+use crate::raft::machine::shape::OffsetAndEpoch;
+use crate::raft::machine::step::Event;
 use crate::types::{Millis, NodeId};
 
 impl World {

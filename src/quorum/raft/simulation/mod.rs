@@ -13,10 +13,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use checker::{Checker, Entry, Node, at, key, len, summary};
 
 use super::control::Control;
+use super::machine::role::Role;
+use super::machine::shape::OffsetAndEpoch;
+use super::machine::step::{
+    Effect, ElectionRequest, Event, FetchTarget, Fetched, Voted, VoterChange,
+};
 use super::machine::{LeaderAndEpoch, Machine};
-use super::role::Role;
-use super::shape::OffsetAndEpoch;
-use super::step::{Effect, ElectionRequest, Event, FetchTarget, Fetched, Voted, VoterChange};
 use super::voters::{ReplicaKey, VoterSet};
 use crate::error::ErrorCode;
 use crate::random::Random;

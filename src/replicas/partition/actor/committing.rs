@@ -1,0 +1,203 @@
+//! The part of a partition's actor that moves the high watermark, and answers the appends that wait for all replicas in
+//! sync.
+//!
+//! `Machine` decides how far the high watermark goes. A partition with a single replica needs no decision: all that is
+//! written is committed.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use actix::{Context, Handler, Message};
+use tokio::sync::oneshot;
+
+use super::{Answer, PartitionActor, State, Written};
+use crate::error::ErrorCode;
+use crate::faults;
+use crate::log::Log;
+use crate::partition::append::{Acks, AppendResult, Appended};
+use crate::types::{LeaderEpoch, NONE, Offset};
+
+/// An append that is written, and waits for other replicas.
+struct Waiting {
+    reply: oneshot::Sender<AppendResult>,
+    appended: Appended,
+    acks: Acks,
+}
+
+/// The records of this leader that may not be on all replicas yet.
+pub(in crate::partition) struct Uncommitted {
+    /// In the order of their offsets.
+    waiting: VecDeque<Waiting>,
+    /// The leader epoch in which they were written.
+    epoch: LeaderEpoch,
+    /// How often the log had been truncated when they were written.
+    truncations: u64,
+    /// The end of what is written, and synced where the topic asks for it.
+    written: Offset,
+}
+
+impl Default for Uncommitted {
+    fn default() -> Self {
+        Self { waiting: VecDeque::new(), epoch: NONE, truncations: 0, written: 0 }
+    }
+}
+
+impl Uncommitted {
+    /// Notices a new leader epoch. Its first records follow the log's end.
+    pub(in crate::partition) fn enter(&mut self, epoch: LeaderEpoch, log: &Log) {
+        if log.truncations() != self.truncations {
+            // Another leader did not have the records. Other ones may have their offsets.
+            self.truncations = log.truncations();
+            self.refuse_all();
+        }
+        if epoch != self.epoch {
+            (self.epoch, self.written) = (epoch, log.log_end_offset());
+        }
+    }
+
+    fn refuse_all(&mut self) {
+        for waiting in self.waiting.drain(..) {
+            // An error means that the caller is gone.
+            let _ = waiting.reply.send(Err(ErrorCode::NotLeaderOrFollower.into()));
+        }
+    }
+
+    /// Answers the appends below `high_watermark`. They are in the log for good, but with too few replicas in sync the
+    /// producer must know of it.
+    fn answer(&mut self, high_watermark: Offset, has_enough: bool) {
+        let is_committed = |next: &Waiting| next.appended.last_offset < high_watermark;
+        while self.waiting.front().is_some_and(is_committed)
+            && let Some(next) = self.waiting.pop_front()
+        {
+            let result = match has_enough || next.acks == Acks::AllWhenEnough {
+                true => Ok(next.appended),
+                false => Err(ErrorCode::NotEnoughReplicasAfterAppend.into()),
+            };
+            let _ = next.reply.send(result);
+        }
+    }
+}
+
+impl PartitionActor {
+    /// Takes a group as written, and answers the appends in it that wait for no other replica.
+    pub(in crate::partition) fn publish(&mut self, group: Written, ctx: &mut Context<Self>) {
+        let State::Open(log) = &mut self.state else { return };
+        if log.truncations() != group.truncations {
+            // This node has followed another leader in the meantime, which did not have the records.
+            let refusals = group.answers.into_iter();
+            return refusals.for_each(|answer| answer.refuse(ErrorCode::NotLeaderOrFollower));
+        }
+        self.uncommitted.written = group.end;
+        if self.spec.replica.is_alone() && self.uncommitted.waiting.is_empty() {
+            log.advance(group.end, || group.answers.into_iter().for_each(Answer::send));
+        } else {
+            for answer in group.answers {
+                match answer.result {
+                    Ok(appended)
+                        if answer.acks != Acks::Leader
+                            && !faults::is_planted("acknowledged-before-replicated") =>
+                    {
+                        let Answer { reply, acks, .. } = answer;
+                        self.uncommitted.waiting.push_back(Waiting { reply, appended, acks });
+                    }
+                    _ => answer.send(),
+                }
+            }
+            self.commit();
+        }
+        self.check_log(ctx);
+    }
+
+    /// Moves the high watermark as far as possible.
+    pub(in crate::partition) fn commit(&mut self) {
+        let replica = &self.spec.replica;
+        let State::Open(log) = &mut self.state else { return };
+        let (leads, epoch) = log.view().leadership();
+        if !leads {
+            return self.uncommitted.refuse_all();
+        }
+        self.uncommitted.enter(epoch, log);
+        let now = self.spec.clock.monotonic();
+        let Some((high_watermark, has_enough)) =
+            replica.commit(log, epoch, self.uncommitted.written, now)
+        else {
+            return;
+        };
+        let uncommitted = &mut self.uncommitted;
+        if high_watermark > log.view().high_watermark() {
+            log.advance(high_watermark, || uncommitted.answer(high_watermark, has_enough));
+        } else {
+            uncommitted.answer(high_watermark, has_enough);
+        }
+    }
+}
+
+/// Tells the actor that the high watermark may move, or that the leadership has changed.
+pub(in crate::partition) struct Commit(Arc<AtomicBool>);
+
+impl Commit {
+    /// `due` is set as long as the message is on its way.
+    pub(in crate::partition) fn new(due: Arc<AtomicBool>) -> Self {
+        Self(due)
+    }
+}
+
+impl Drop for Commit {
+    /// Also when the mailbox of an actor that has died drops the message.
+    fn drop(&mut self) {
+        self.0.store(false, Ordering::SeqCst);
+    }
+}
+
+impl Message for Commit {
+    type Result = ();
+}
+
+impl Handler<Commit> for PartitionActor {
+    type Result = ();
+
+    fn handle(&mut self, due: Commit, _: &mut Self::Context) {
+        // First: progress from now on needs another message.
+        drop(due);
+        self.commit();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use actix_rt::System;
+
+    use super::*;
+    use crate::metadata::topics::PartitionRegistration;
+    use crate::partition::append::Append;
+    use crate::partition::testing::{lead_with_follower, running};
+    use crate::testing::until;
+    use crate::wire::records::BatchBuilder;
+
+    #[test]
+    fn a_producer_is_answered_when_the_replica_that_it_waits_for_has_left_the_in_sync_set() {
+        System::new().block_on(async {
+            let (replica, _top) = running().await;
+            lead_with_follower(&replica, 1);
+            let (reply, mut answer) = oneshot::channel();
+            let mut batch = BatchBuilder::new();
+            batch.append(0, None, Some(b"value"));
+            replica.append(Append::from_client(batch.build(), reply)).unwrap();
+            until(|| replica.shared_view().log_end_offset() == 1).await;
+            assert!(answer.try_recv().is_err(), "the follower lacks the record");
+            // Nobody writes or fetches any more.
+            let without_follower = PartitionRegistration {
+                replicas: vec![1, 2],
+                isr: vec![1],
+                leader: 1,
+                leader_epoch: 1,
+                partition_epoch: 1,
+                ..Default::default()
+            };
+            replica.update(1, 0, &without_follower);
+            until(|| replica.shared_view().high_watermark() == 1).await;
+            assert!(answer.await.unwrap().is_ok());
+        });
+    }
+}

@@ -1,0 +1,100 @@
+//! The queue of appends in front of a partition's actor, with one message for many appends.
+//!
+//! Under load many requests arrive at once, and are written together. A message for each would cost two allocations and
+//! a step of the mailbox. Instead, the first append of a group sends a [`Notice`], and the others are only queued.
+//!
+//! **Invariant:** while the queue is not empty, a notice is on its way to the actor. If the actor dies, its mailbox
+//! drops the notice, and the notice drops the queued appends. Their callers notice the closed channels, and no append
+//! is left in a queue that is never read.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use crate::partition::append::Append;
+use crate::partition::replica::Replica;
+
+/// The most appends in the queue. Each connection also limits its own.
+const APPENDS_MAX: usize = 8192;
+
+/// The appends in front of one partition.
+#[derive(Debug, Default)]
+pub(in crate::partition) struct Inbox(Mutex<Vec<Append>>);
+
+impl Inbox {
+    /// Adds an append. True if the actor needs a notice. If the queue is full, the append is returned.
+    pub(in crate::partition) fn push(&self, append: Append) -> Result<bool, Append> {
+        let mut appends = self.0.lock();
+        if appends.len() >= APPENDS_MAX {
+            return Err(append);
+        }
+        appends.push(append);
+        Ok(appends.len() == 1)
+    }
+
+    /// Removes all appends, in order.
+    pub(in crate::partition) fn take(&self) -> Vec<Append> {
+        std::mem::take(&mut *self.0.lock())
+    }
+}
+
+/// Tells the actor that there are appends in its inbox.
+pub(in crate::partition) struct Notice(Option<Arc<Replica>>);
+
+impl Notice {
+    pub(in crate::partition) fn new(replica: Arc<Replica>) -> Self {
+        Self(Some(replica))
+    }
+
+    /// Called by the actor, which takes the appends itself.
+    pub(in crate::partition) fn arrived(mut self) {
+        self.0 = None;
+    }
+}
+
+impl Drop for Notice {
+    fn drop(&mut self) {
+        if let Some(replica) = &self.0 {
+            drop(replica.inbox().take());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use tokio::sync::oneshot;
+
+    use super::*;
+    use crate::partition::testing::replica;
+
+    #[test]
+    fn a_dropped_notice_drops_the_appends_that_it_announced() {
+        let replica = replica();
+        let inbox = replica.inbox();
+        let append = || {
+            let (reply, answer) = oneshot::channel();
+            (Append::from_client(Bytes::new(), reply), answer)
+        };
+        let ((first, _first_answer), (second, mut answer)) = (append(), append());
+        assert!(inbox.push(first).unwrap() && !inbox.push(second).unwrap());
+        Notice::new(replica.clone()).arrived();
+        assert_eq!(inbox.take().len(), 2);
+        assert!(answer.try_recv().is_err());
+
+        let (third, mut answer) = append();
+        assert!(inbox.push(third).unwrap());
+        drop(Notice::new(replica.clone()));
+        assert_eq!(answer.try_recv(), Err(oneshot::error::TryRecvError::Closed));
+        assert!(inbox.push(append().0).unwrap());
+    }
+
+    #[test]
+    fn the_inbox_is_bounded() {
+        let inbox = Inbox::default();
+        let append = || Append::from_client(Bytes::new(), oneshot::channel().0);
+        let laid_down = (0..APPENDS_MAX).filter(|_| inbox.push(append()).is_ok()).count();
+        assert_eq!(laid_down, APPENDS_MAX);
+        assert!(inbox.push(append()).is_err());
+    }
+}

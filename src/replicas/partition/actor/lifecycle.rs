@@ -1,0 +1,193 @@
+//! The partition's actor as the owner of its log: opens it for the first message that needs it, and closes it when the
+//! actor stops.
+
+use actix::fut::{ActorFutureExt, wrap_future};
+use actix::{ActorContext, AsyncContext, Context, Handler, Message};
+use tokio::sync::oneshot;
+
+use super::{PartitionActor, PartitionSpec, SHORTAGE_RETRY, State};
+use crate::error::{Error, ErrorCode};
+use crate::log::Log;
+use crate::supervision::Stop;
+use crate::types::Offset;
+
+impl PartitionActor {
+    /// True if the log is open, or could not be opened. Otherwise begins to open it; the mailbox waits meanwhile.
+    pub(in crate::partition) fn ensure_open(&mut self, ctx: &mut Context<Self>) -> bool {
+        if !matches!(self.state, State::AtRest) {
+            return true;
+        }
+        if self.spec.replica.is_offline() {
+            // The log directory is missing or has failed, and no log may be created in its place.
+            self.state = State::Failed(ErrorCode::KafkaStorageError);
+            return true;
+        }
+        let spec = self.spec.clone();
+        // The end of the log before it failed; 0 if it was not open yet.
+        let end_before = spec.replica.shared_view().log_end_offset();
+        let opening = async move {
+            let permit = spec.opening.permit(spec.replica.log_dir()).await;
+            let open = move || {
+                let _permit = permit;
+                (spec.open)(&spec.replica, spec.clock.now())
+            };
+            crate::blocking::spawn_blocking(open).await
+        };
+        ctx.wait(wrap_future::<_, Self>(opening).map(move |opened, actor, ctx| match opened {
+            Ok(Ok(log)) => {
+                actor.opened(log, end_before);
+                actor.wait_for_flush(ctx);
+            }
+            Ok(Err(error)) => {
+                actor.state = State::Failed(error.code());
+                let is_first = !std::mem::replace(&mut actor.has_failed_to_open, true);
+                if is_first || !error.is_shortage() {
+                    tracing::error!(partition = %actor.spec.replica.name, %error, "the log cannot be opened");
+                }
+                // Nobody else may have the log, least of all a new one.
+                if error.is_shortage() || is_first && matches!(error, Error::Io(_)) {
+                    // The first message after that time has it opened again.
+                    ctx.run_later(SHORTAGE_RETRY, |actor, _| actor.state = State::AtRest);
+                } else {
+                    if error.code() == ErrorCode::CorruptMessage {
+                        actor.spec.replica.set_log_unusable();
+                    }
+                    actor.spec.go_offline();
+                }
+            }
+            Err(panicked) => {
+                tracing::error!(partition = %actor.spec.replica.name, error = %panicked, "opening the log panicked");
+                actor.fail(ctx);
+            }
+        }));
+        false
+    }
+
+    fn opened(&mut self, mut log: Log, end_before: Offset) {
+        if self.spec.replica.is_offline() {
+            // The directory has failed in the meantime.
+            self.state = State::Failed(ErrorCode::KafkaStorageError);
+            return;
+        }
+        if self.spec.replica.is_alone() {
+            log.set_high_watermark(log.log_end_offset());
+        } else if self.spec.replica.has_lost(&log, end_before) {
+            tracing::error!(partition = %self.spec.replica.name, end = log.log_end_offset(),
+                "the log lacks records that other replicas count on: it must not lead");
+            self.state = State::Failed(ErrorCode::KafkaStorageError);
+            self.spec.replica.set_log_unusable();
+            return self.spec.go_offline();
+        }
+        self.has_failed_to_open = false;
+        self.spec.replica.set_open(true);
+        // The settings may have changed while the log was being opened. Later changes are sent to the open log.
+        log.update_config(self.spec.replica.settings().log.clone());
+        self.state = State::Open(Box::new(log));
+        self.commit();
+    }
+
+    /// Ends this actor as failed. Waiting callers notice it by their closed channels, and answer
+    /// `NOT_LEADER_OR_FOLLOWER`. A producer then repeats its batches, and idempotence prevents duplicates.
+    pub(in crate::partition) fn fail(&mut self, ctx: &mut Context<Self>) {
+        self.spec.replica.set_open(false);
+        self.spec.table.count_log_failure();
+        self.watch.fail();
+        ctx.stop();
+    }
+}
+
+/// Opens the log if necessary, and answers when it is open.
+pub(in crate::partition) struct Open(
+    pub(in crate::partition) oneshot::Sender<Result<(), ErrorCode>>,
+);
+
+impl Message for Open {
+    type Result = ();
+}
+
+impl Handler<Open> for PartitionActor {
+    type Result = ();
+
+    fn handle(&mut self, Open(reply): Open, ctx: &mut Self::Context) {
+        // The message is handled again when the log is open, because it may have been closed once more by then.
+        if !self.ensure_open(ctx) {
+            ctx.notify(Open(reply));
+            return;
+        }
+        // An error means that the caller is gone.
+        let _ = reply.send(match &self.state {
+            State::Failed(code) => Err(*code),
+            _ => Ok(()),
+        });
+    }
+}
+
+/// Closes the log if it has no records. Sent after a new partition's directory was created.
+pub(in crate::partition) struct Rest;
+
+impl Message for Rest {
+    type Result = ();
+}
+
+impl Handler<Rest> for PartitionActor {
+    type Result = ();
+
+    /// Appends that arrived in the meantime open it again.
+    fn handle(&mut self, _: Rest, _: &mut Self::Context) {
+        match std::mem::replace(&mut self.state, State::AtRest) {
+            State::Open(log) if log.is_blank() && !self.syncing => {
+                (self.spec.closed)(&self.spec.replica, &log);
+                self.spec.replica.set_open(false);
+                log.let_go();
+            }
+            other => self.state = other,
+        }
+    }
+}
+
+impl Handler<Stop> for PartitionActor {
+    type Result = ();
+
+    fn handle(&mut self, _: Stop, ctx: &mut Self::Context) {
+        Self::alone(ctx, Self::stop);
+    }
+}
+
+impl PartitionActor {
+    /// Closes the log, so that the next start need not check it. That may sync records, so it runs on the blocking
+    /// pool, for a limited number of logs at a time.
+    fn stop(&mut self, ctx: &mut Context<Self>) {
+        // A log that is not open stays closed. The appends in the inbox were not written, and their callers notice it
+        // by the closed channels.
+        if matches!(self.state, State::Open(_)) {
+            self.flush(ctx);
+        }
+        let State::Open(log) = std::mem::replace(&mut self.state, State::AtRest) else {
+            return ctx.stop();
+        };
+        let spec = self.spec.clone();
+        let closing = async move {
+            let permit = spec.closing.permit(spec.replica.log_dir()).await;
+            let aside = crate::blocking::spawn_blocking(move || {
+                let _permit = permit;
+                close(&spec, *log);
+            });
+            aside.await
+        };
+        ctx.wait(wrap_future::<_, Self>(closing).map(|closed, actor, ctx| {
+            if let Err(panicked) = closed {
+                tracing::error!(partition = %actor.spec.replica.name, error = %panicked, "closing the log panicked");
+            }
+            ctx.stop();
+        }));
+    }
+}
+
+fn close(spec: &PartitionSpec, mut log: Log) {
+    match log.close(spec.clock.now()) {
+        Ok(()) => (spec.closed)(&spec.replica, &log),
+        Err(error) => {
+            tracing::error!(partition = %spec.replica.name, %error, "the log is not closed cleanly")
+        }
+    }
+}

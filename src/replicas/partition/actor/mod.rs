@@ -1,0 +1,394 @@
+//! The writer of one partition: takes appends from its inbox, writes them together, publishes and answers them.
+//!
+//! The first message that needs the log has it opened on the blocking pool, while the mailbox waits (`lifecycle`).
+//! After an error of the log the actor stops as failed, and the next one opens the log again: this is the only way to
+//! recover. If that happens too often, the partition goes offline alone. The metadata decides who leads, not the actor.
+//!
+//! # Groups
+//!
+//! Appends are added to the replica's `inbox`, and the first of them sends a [`Notice`]. When the actor handles it, it
+//! writes all appends that are there as one group. So groups grow under load, and a single append does not wait for
+//! others.
+
+pub(super) mod committing;
+pub(super) mod inbox;
+pub(super) mod lifecycle;
+pub(super) mod syncing;
+pub(super) mod verifying;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::fut::{ActorFutureExt, wrap_future};
+use actix::{Actor, AsyncContext, Context, Handler, Message};
+use tokio::sync::oneshot;
+
+use super::append::{Acks, Append, AppendResult, Appended};
+use super::opening::Opening;
+use super::replica::Replica;
+use super::reports::Placed;
+use super::table::PartitionTable;
+use crate::clock::Clock;
+use crate::error::{Error, ErrorCode};
+use crate::log::Log;
+use crate::log::append::PendingAppend;
+use crate::metadata::topics::DIRECTORY_LOST;
+use crate::metrics::Metrics;
+use crate::supervision::{DeathWatch, Port};
+use crate::types::{Millis, Offset};
+use committing::Uncommitted;
+use inbox::Notice;
+use verifying::{Admission, Question, Verifying};
+
+/// The size of the mailbox. Appends wait in the `inbox` instead.
+pub(super) const MAILBOX: usize = 8192;
+
+/// The time before the next attempt when a log could not be opened or synced because of a full disk, or a lack of
+/// descriptors.
+pub(super) const SHORTAGE_RETRY: Duration = Duration::from_secs(1);
+
+/// Opens a partition's log in its log directory.
+pub(super) type OpenLog = Arc<dyn Fn(&Replica, Millis) -> Result<Log, Error> + Send + Sync>;
+
+/// Called with a log that was closed.
+pub(super) type LogClosed = Arc<dyn Fn(&Replica, &Log) + Send + Sync>;
+
+/// The parts of a partition's actor.
+#[derive(Clone)]
+pub(super) struct PartitionSpec {
+    /// The replica, as the rest of the node sees it.
+    pub(super) replica: Arc<Replica>,
+    /// Counts the failures of logs.
+    pub(super) table: Arc<PartitionTable>,
+    /// Opens the log. Called on the blocking pool.
+    pub(super) open: OpenLog,
+    /// Permits for opening logs.
+    pub(super) opening: Arc<Opening>,
+    /// Permits for closing logs. They are separate, so that opening a log does not wait for the logs of a deleted
+    /// topic.
+    pub(super) closing: Arc<Opening>,
+    /// Records the offsets of a closed log for the next start.
+    pub(super) closed: LogClosed,
+    /// Tells the controller of a replica that is lost.
+    pub(super) placed: Port<Placed>,
+    /// Counts syncs.
+    pub(super) metrics: Arc<Metrics>,
+    /// The time.
+    pub(super) clock: Clock,
+}
+
+impl PartitionSpec {
+    /// Takes the replica offline after its log has failed for good. The controller lets another one lead.
+    pub(super) fn go_offline(&self) {
+        self.replica.set_offline();
+        self.table.count_log_failure();
+        if !self.replica.is_alone() {
+            // If the queue is full, the manager reports it.
+            let _ = self.placed.try_send(Placed { id: self.replica.id, directory: DIRECTORY_LOST });
+        }
+    }
+}
+
+pub(super) enum State {
+    /// No message has needed the log yet; or another task has it (`Exchange`) while the mailbox waits.
+    AtRest,
+    /// The log can be written to and read.
+    Open(Box<Log>),
+    /// The log could not be opened, for this reason. After a shortage, or the first error of the disk, the next attempt
+    /// follows after [`SHORTAGE_RETRY`].
+    Failed(ErrorCode),
+}
+
+/// The actor of one partition.
+pub(super) struct PartitionActor {
+    pub(super) spec: PartitionSpec,
+    pub(super) state: State,
+    /// Whether the last attempt to open the log has failed. A first error of the disk may pass.
+    pub(super) has_failed_to_open: bool,
+    /// The end of the log when a write last failed.
+    failed_write_at: Option<Offset>,
+    /// Appends that are written and wait for other replicas.
+    pub(super) uncommitted: Uncommitted,
+    /// Groups that are written and wait for a sync.
+    pub(super) unsynced: Vec<Written>,
+    /// Whether a sync is under way, or waits for its next attempt. There is one at a time.
+    pub(super) syncing: bool,
+    /// Whether the last sync has found no room, or no descriptor.
+    pub(super) is_short: bool,
+    /// Whether the timer for `flush.ms` runs.
+    pub(super) flush_timer: bool,
+    /// The appends that wait for a transaction coordinator.
+    pub(super) verifying: Verifying,
+    pub(super) watch: DeathWatch,
+}
+
+/// A group that is in the log, with the answers to its appends.
+pub(super) struct Written {
+    pub(super) answers: Vec<Answer>,
+    /// The log's end behind the group.
+    pub(super) end: Offset,
+    /// How often the log had been truncated. A later truncation may remove the group.
+    pub(super) truncations: u64,
+}
+
+/// The answer to an append.
+pub(super) struct Answer {
+    pub(super) reply: oneshot::Sender<AppendResult>,
+    pub(super) result: AppendResult,
+    pub(super) acks: Acks,
+}
+
+/// The channel for the answer to an append, the replicas that it waits for, and the channel for the place in the log.
+type Channels = (oneshot::Sender<AppendResult>, Acks, Option<oneshot::Sender<Appended>>);
+
+impl Answer {
+    /// The answer to an append that the log has taken or refused. Tells the place at once.
+    fn new((reply, acks, written): Channels, result: AppendResult) -> Self {
+        if let (Some(written), Ok(appended)) = (written, &result) {
+            // An error means that the caller is gone.
+            let _ = written.send(*appended);
+        }
+        Self { reply, result, acks }
+    }
+
+    pub(super) fn send(self) {
+        // An error means that the connection is closed.
+        let _ = self.reply.send(self.result);
+    }
+
+    pub(super) fn refuse(self, code: ErrorCode) {
+        let _ = self.reply.send(Err(code.into()));
+    }
+}
+
+impl PartitionActor {
+    /// A partition whose log is not open.
+    pub(super) fn new(spec: PartitionSpec, watch: DeathWatch) -> Self {
+        Self {
+            spec,
+            state: State::AtRest,
+            has_failed_to_open: false,
+            failed_write_at: None,
+            uncommitted: Uncommitted::default(),
+            unsynced: Vec::new(),
+            syncing: false,
+            is_short: false,
+            flush_timer: false,
+            verifying: Verifying::default(),
+            watch,
+        }
+    }
+
+    /// Writes all appends in the inbox as one group.
+    pub(super) fn flush(&mut self, ctx: &mut Context<Self>) {
+        let appends = self.spec.replica.inbox().take();
+        if !appends.is_empty() {
+            self.write(appends, ctx);
+        }
+    }
+
+    /// Writes one group.
+    fn write(&mut self, appends: Vec<Append>, ctx: &mut Context<Self>) {
+        let log = match &mut self.state {
+            State::Open(log) => log,
+            State::AtRest => return,
+            State::Failed(code) => {
+                let code = *code;
+                return appends.into_iter().for_each(|append| append.refuse(code));
+            }
+        };
+        let mut group = Vec::with_capacity(appends.len());
+        let mut replies = Vec::with_capacity(appends.len());
+        let now = self.spec.clock.now();
+        let mut questions = Vec::new();
+        let (replica, (leads, epoch)) = (&self.spec.replica, log.view().leadership());
+        self.uncommitted.enter(epoch, log);
+        let has_enough = replica.has_enough_in_sync();
+        for append in appends {
+            // At this time, because the leadership may have changed while the append waited.
+            let checked = replica.check_leader(append.leader_epoch);
+            if let Err(code) =
+                checked.and(leads.then_some(()).ok_or(ErrorCode::NotLeaderOrFollower))
+            {
+                append.refuse(code);
+                continue;
+            }
+            if append.acks == Acks::All && !has_enough {
+                append.refuse(ErrorCode::NotEnoughReplicas);
+                continue;
+            }
+            match self.verifying.admit(append, log, now) {
+                Admission::Now(append) => {
+                    group.push(PendingAppend {
+                        voucher: append.voucher,
+                        transaction_version: append.transaction_version,
+                        ..PendingAppend::new(append.records, append.origin)
+                    });
+                    replies.push((append.reply, append.acks, append.written));
+                }
+                Admission::Waits(question) => questions.extend(question),
+            }
+        }
+        // Before the write: if the log refuses the batch, the agreement is void, and the producer's next attempt asks
+        // again.
+        self.verifying.written();
+        #[cfg(debug_assertions)]
+        crate::faults::pass("append", &self.spec.replica.name.topic);
+        // Without appends the log must not note an epoch that this node may not lead.
+        if !group.is_empty() {
+            let written = log.append_as_leader(&mut group, epoch, now);
+            if let Err(error) = written {
+                log_failed_write(&mut self.failed_write_at, log, &error);
+            }
+        }
+        let result = |append: PendingAppend| {
+            append.result.unwrap_or(Err(ErrorCode::KafkaStorageError.into()))
+        };
+        let answer = |(channels, append)| Answer::new(channels, result(append));
+        let answers = replies.into_iter().zip(group).map(answer).collect();
+        let (end, truncations) = (log.log_end_offset(), log.truncations());
+        let written = Written { answers, end, truncations };
+        self.publish_or_sync(written, now, ctx);
+        questions.into_iter().for_each(|question| self.ask(question, ctx));
+    }
+
+    /// Asks a transaction coordinator. Other messages are handled meanwhile.
+    fn ask(&self, question: Question, ctx: &mut Context<Self>) {
+        let Question { key, guard, ended_by, ask } = question;
+        ctx.spawn(wrap_future::<_, Self>(ask(ended_by)).map(move |answer, actor, ctx| {
+            let mut appends = actor.verifying.answered(key, guard, &answer);
+            if !appends.is_empty() {
+                // Before the appends that have arrived since, so that a producer's batches keep their order.
+                appends.extend(actor.spec.replica.inbox().take());
+                actor.write(appends, ctx);
+            }
+        }));
+    }
+}
+
+/// Producers try again many times a second, so a shortage is logged once until the log has grown.
+fn log_failed_write(failed_at: &mut Option<Offset>, log: &Log, error: &Error) {
+    let end = log.log_end_offset();
+    if failed_at.replace(end) != Some(end) || !error.is_shortage() {
+        tracing::error!(partition = %log.topic_partition(), %error, "the log cannot be written to");
+    }
+}
+
+impl Actor for PartitionActor {
+    type Context = Context<Self>;
+
+    fn stopped(&mut self, _: &mut Self::Context) {
+        self.spec.replica.set_open(false);
+    }
+}
+
+impl Message for Notice {
+    type Result = ();
+}
+
+impl Handler<Notice> for PartitionActor {
+    type Result = ();
+
+    fn handle(&mut self, notice: Notice, ctx: &mut Self::Context) {
+        if !self.ensure_open(ctx) {
+            ctx.notify(notice);
+            return;
+        }
+        notice.arrived();
+        self.flush(ctx);
+    }
+}
+
+/// Calls a function with the log.
+pub(super) struct WithLog(pub(super) LogWork);
+
+/// A function that gets the log, or the reason why it is not open.
+pub(super) type LogWork = Box<dyn FnOnce(Result<&mut Log, ErrorCode>) + Send>;
+
+impl Message for WithLog {
+    type Result = ();
+}
+
+impl Handler<WithLog> for PartitionActor {
+    type Result = ();
+
+    fn handle(&mut self, WithLog(work): WithLog, ctx: &mut Self::Context) {
+        if !self.ensure_open(ctx) {
+            ctx.notify(WithLog(work));
+            return;
+        }
+        // Earlier appends must be in the log.
+        self.flush(ctx);
+        match &mut self.state {
+            State::Open(log) => work(Ok(log)),
+            State::Failed(code) => work(Err(*code)),
+            State::AtRest => work(Err(ErrorCode::NotLeaderOrFollower)),
+        }
+        self.check_log(ctx);
+    }
+}
+
+/// Replaces the log by another one of the same partition.
+pub(super) struct Exchange(pub(super) ExchangeWork);
+
+/// A function that takes the log and returns the one to continue with. It may wait for the disk.
+pub(super) type ExchangeWork = Box<dyn FnOnce(Box<Log>) -> Result<Box<Log>, Error> + Send>;
+
+impl Message for Exchange {
+    type Result = ();
+}
+
+impl Handler<Exchange> for PartitionActor {
+    type Result = ();
+
+    /// No other message is handled until the log is back. If the log has failed, the function is dropped, which closes
+    /// the channels in it.
+    fn handle(&mut self, Exchange(work): Exchange, ctx: &mut Self::Context) {
+        if !self.ensure_open(ctx) {
+            ctx.notify(Exchange(work));
+            return;
+        }
+        Self::alone(ctx, |actor, ctx| actor.exchange(work, Self::check_log, ctx));
+    }
+}
+
+impl PartitionActor {
+    /// Runs `work` before anything else. After a handler calls `ctx.wait`, one spawned future may still run; it could
+    /// open the log again that the handler has taken.
+    pub(super) fn alone(
+        ctx: &mut Context<Self>,
+        work: impl FnOnce(&mut Self, &mut Context<Self>) + 'static,
+    ) {
+        let now = wrap_future::<_, Self>(std::future::ready(()));
+        ctx.wait(now.map(|(), actor, ctx| work(actor, ctx)));
+    }
+
+    /// Runs `work` on the log on the blocking pool, while the mailbox waits; then runs `next` here.
+    pub(super) fn exchange(
+        &mut self,
+        work: ExchangeWork,
+        next: fn(&mut Self, &mut Context<Self>),
+        ctx: &mut Context<Self>,
+    ) {
+        self.flush(ctx);
+        let log = match std::mem::replace(&mut self.state, State::AtRest) {
+            State::Open(log) => log,
+            other => {
+                self.state = other;
+                return;
+            }
+        };
+        let working = crate::blocking::spawn_blocking(move || work(log));
+        ctx.wait(wrap_future::<_, Self>(working).map(move |done, actor, ctx| match done {
+            Ok(Ok(log)) => {
+                actor.state = State::Open(log);
+                next(actor, ctx);
+            }
+            Ok(Err(error)) => {
+                tracing::error!(partition = %actor.spec.replica.name, %error, "the log is opened again");
+                actor.fail(ctx);
+            }
+            Err(_) => actor.fail(ctx),
+        }));
+    }
+}

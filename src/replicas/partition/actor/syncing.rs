@@ -1,0 +1,163 @@
+//! The part of a partition's actor that answers appends: at once, or after the sync that `flush.messages` and
+//! `flush.ms` ask for.
+//!
+//! Groups that wait for a sync are in `unsynced`. The sync runs on the blocking pool, and appends that are written
+//! meanwhile wait for the next one: one sync for all that came during the one before. If the process dies in between,
+//! none of them was answered. A timer starts the sync that `flush.ms` asks for while nothing is written.
+//!
+//! A sync that finds no room is repeated each second. Until it succeeds its appends are not answered; records that were
+//! published before can be read.
+
+use std::time::Duration;
+
+use actix::fut::{ActorFutureExt, wrap_future};
+use actix::{AsyncContext, Context};
+
+use super::{ExchangeWork, PartitionActor, SHORTAGE_RETRY, State, Written};
+use crate::error::Error;
+use crate::log::Log;
+use crate::log::flush::FlushTask;
+use crate::types::Millis;
+
+/// How long the timer for `flush.ms` sleeps at most, because the setting may change.
+const FLUSH_LOOK_MS: Millis = 10_000;
+
+impl PartitionActor {
+    /// Publishes a group at once, or after a sync if one is due. No group overtakes one that waits for a sync.
+    pub(in crate::partition) fn publish_or_sync(
+        &mut self,
+        written: Written,
+        now: Millis,
+        ctx: &mut Context<Self>,
+    ) {
+        let State::Open(log) = &mut self.state else { return };
+        let due = !log.is_failed() && log.is_flush_due(now);
+        if !due && !self.syncing {
+            return self.publish(written, ctx);
+        }
+        self.unsynced.push(written);
+        if due {
+            self.sync(ctx);
+        }
+    }
+
+    /// Starts the timer for the sync that `flush.ms` asks for.
+    pub(in crate::partition) fn wait_for_flush(&mut self, ctx: &mut Context<Self>) {
+        let State::Open(log) = &self.state else { return };
+        let due_in = log.flush_due_in(self.spec.clock.now()).filter(|_| !self.flush_timer);
+        let Some(due_in) = due_in else { return };
+        self.flush_timer = true;
+        ctx.run_later(
+            Duration::from_millis(due_in.min(FLUSH_LOOK_MS).unsigned_abs()),
+            |actor, ctx| {
+                actor.flush_timer = false;
+                match &actor.state {
+                    State::Open(log) if log.is_flush_due(actor.spec.clock.now()) => actor.sync(ctx),
+                    _ => actor.wait_for_flush(ctx),
+                }
+            },
+        );
+    }
+
+    /// After any work on the log: a log that has failed ends this life of the actor, so that the next one opens it
+    /// again; for any other the timer for `flush.ms` is started.
+    pub(in crate::partition) fn check_log(&mut self, ctx: &mut Context<Self>) {
+        match &self.state {
+            State::Open(log) if log.is_failed() => self.fail(ctx),
+            _ => self.wait_for_flush(ctx),
+        }
+    }
+
+    /// Starts a sync of all that is written, unless one is under way.
+    fn sync(&mut self, ctx: &mut Context<Self>) {
+        if self.syncing {
+            return;
+        }
+        let State::Open(log) = &mut self.state else { return };
+        let end = log.log_end_offset();
+        let groups = std::mem::take(&mut self.unsynced);
+        // There is no task if `upkeep_actor` has synced the log meanwhile.
+        let task = match log.prepare_flush(end) {
+            Ok(Some(task)) => task,
+            Ok(None) => return groups.into_iter().for_each(|written| self.publish(written, ctx)),
+            Err(error) if error.is_shortage() => {
+                self.syncing = true;
+                return self.sync_later(&error, groups, ctx);
+            }
+            Err(error) => return self.not_synced(&error, ctx),
+        };
+        self.syncing = true;
+        let (metrics, clock) = (self.spec.metrics.clone(), self.spec.clock.clone());
+        let syncing = crate::blocking::spawn_blocking(move || {
+            let begun = clock.now();
+            let synced = task.run();
+            metrics.logs.flushed(clock.now() - begun);
+            (synced, task)
+        });
+        ctx.spawn(wrap_future::<_, Self>(syncing).map(move |synced, actor, ctx| match synced {
+            Ok((Ok(()), task)) => actor.synced(&task, groups, ctx),
+            Ok((Err(error), _)) if error.is_shortage() => actor.sync_later(&error, groups, ctx),
+            Ok((Err(error), _)) => actor.not_synced(&error, ctx),
+            Err(_) => actor.fail(ctx),
+        }));
+    }
+
+    /// Publishes the groups that the sync was for. Later ones are synced next, or published if no sync is due.
+    fn synced(&mut self, task: &FlushTask, groups: Vec<Written>, ctx: &mut Context<Self>) {
+        (self.syncing, self.is_short) = (false, false);
+        let State::Open(log) = &mut self.state else { return };
+        log.flushed(task, self.spec.clock.now());
+        let due = log.is_flush_due(self.spec.clock.now());
+        groups.into_iter().for_each(|written| self.publish(written, ctx));
+        if due {
+            self.sync(ctx);
+        } else {
+            let rest = std::mem::take(&mut self.unsynced);
+            rest.into_iter().for_each(|written| self.publish(written, ctx));
+        }
+    }
+
+    /// Keeps the answers back, and tries the sync again after a while. `syncing` stays set meanwhile.
+    fn sync_later(&mut self, error: &Error, mut groups: Vec<Written>, ctx: &mut Context<Self>) {
+        if !std::mem::replace(&mut self.is_short, true) {
+            tracing::warn!(partition = %self.spec.replica.name, %error, "the log is synced when there is room");
+        }
+        groups.append(&mut self.unsynced);
+        // As one group, without callers that are gone: this may take long, and others go on appending.
+        let last = groups.last().map(|last| (last.end, last.truncations));
+        self.unsynced.extend(last.map(|(end, truncations)| {
+            let answers = groups.into_iter().flat_map(|group| group.answers);
+            let answers = answers.filter(|answer| !answer.reply.is_closed()).collect();
+            Written { answers, end, truncations }
+        }));
+        ctx.run_later(SHORTAGE_RETRY, |actor, ctx| match &actor.state {
+            State::Open(log) if log.needs_rewriting() => {
+                let work = |actor: &mut Self, ctx: &mut Context<Self>| {
+                    actor.exchange(rewrite_unsynced(), Self::sync_again, ctx);
+                };
+                Self::alone(ctx, work);
+            }
+            _ => actor.sync_again(ctx),
+        });
+    }
+
+    fn sync_again(&mut self, ctx: &mut Context<Self>) {
+        self.syncing = false;
+        self.sync(ctx);
+    }
+
+    /// The kernel may have dropped the data that it could not write: the log is opened again.
+    fn not_synced(&mut self, error: &Error, ctx: &mut Context<Self>) {
+        tracing::error!(partition = %self.spec.replica.name, %error, "the log cannot be synced");
+        self.fail(ctx);
+    }
+}
+
+/// Has a log write the files again that a failed sync may have lost. If there is no room yet, the next sync fails for
+/// the same reason, and this is repeated.
+pub(in crate::partition) fn rewrite_unsynced() -> ExchangeWork {
+    Box::new(|mut log: Box<Log>| match log.rewrite_unsynced() {
+        Err(error) if !error.is_shortage() => Err(error),
+        _ => Ok(log),
+    })
+}

@@ -1,0 +1,118 @@
+//! Holds appends back while the coordinator of their transaction is asked (KIP-890). The first append of a transaction
+//! causes the question, and later ones of the same producer wait behind it, in order. The actor asks the question.
+//!
+//! ```text
+//!           coordinator is asked          it agrees                    the group is written
+//! append ─────────────────────▶ waiting ───────────▶ agreed, tried ───────────────────────▶ the log knows
+//!                                  │ it refuses, or the log refuses
+//!                                  ╰──▶ answered with that error
+//! ```
+//!
+//! The appends are grouped by producer *and* epoch: those of a fenced producer and those of its successor do not wait
+//! for each other.
+
+use std::collections::BTreeMap;
+
+use crate::error::ApiError;
+use crate::log::Log;
+use crate::log::producers::{Guard, Voucher};
+use crate::partition::append::{Append, Verify};
+use crate::types::{LeaderEpoch, Millis};
+
+/// A producer id and epoch.
+pub(in crate::partition) type Key = (i64, i16);
+
+/// A question for a coordinator, with the guard for its answer.
+pub(in crate::partition) struct Question {
+    pub(in crate::partition) key: Key,
+    pub(in crate::partition) guard: Guard,
+    /// The epoch of the coordinator that has ended the producer's last transaction here.
+    pub(in crate::partition) ended_by: LeaderEpoch,
+    pub(in crate::partition) ask: Verify,
+}
+
+/// The decision about a new append.
+pub(in crate::partition) enum Admission {
+    /// It may be written now.
+    Now(Append),
+    /// It waits, for a question that is pending or for this one.
+    Waits(Option<Question>),
+}
+
+/// The appends that are held back.
+#[derive(Default)]
+pub(in crate::partition) struct Verifying {
+    /// In order. The first one of each producer has caused the question.
+    waiting: BTreeMap<Key, Vec<Append>>,
+    /// The transactions that the coordinator has agreed to, for the group that is being collected.
+    agreed: Vec<(Key, Guard)>,
+}
+
+impl Verifying {
+    /// Decides about an append. If it is refused, it is answered here.
+    pub(in crate::partition) fn admit(
+        &mut self,
+        mut append: Append,
+        log: &mut Log,
+        now: Millis,
+    ) -> Admission {
+        let Some(transaction) = append.transaction.take() else { return Admission::Now(append) };
+        let beginning = transaction.beginning;
+        let key = (beginning.producer_id, beginning.producer_epoch);
+        if let Some(waiting) = self.waiting.get_mut(&key) {
+            waiting.push(append);
+            return Admission::Waits(None);
+        }
+        if let Some((_, guard)) = self.agreed.iter().find(|(agreed, _)| *agreed == key) {
+            append.voucher = with_guard(append.voucher, *guard);
+            return Admission::Now(append);
+        }
+        match log.verify(&beginning, now) {
+            Ok(None) => Admission::Now(append),
+            Ok(Some(guard)) => {
+                let ended_by = log.producers().ended_by(beginning.producer_id);
+                self.waiting.insert(key, vec![append]);
+                Admission::Waits(Some(Question { key, guard, ended_by, ask: transaction.verify }))
+            }
+            Err(error) => {
+                append.refuse(error);
+                Admission::Waits(None)
+            }
+        }
+    }
+
+    /// Takes the coordinator's answer. Gives the appends that may be written now, or answers them with the error.
+    pub(in crate::partition) fn answered(
+        &mut self,
+        key: Key,
+        guard: Guard,
+        answer: &Result<(), ApiError>,
+    ) -> Vec<Append> {
+        let mut waiting = self.waiting.remove(&key).unwrap_or_default();
+        match answer {
+            Ok(()) => {
+                self.agreed.push((key, guard));
+                for append in &mut waiting {
+                    append.voucher = with_guard(append.voucher, guard);
+                }
+                waiting
+            }
+            Err(error) => {
+                waiting.into_iter().for_each(|append| append.refuse(error.clone()));
+                Vec::new()
+            }
+        }
+    }
+
+    /// Called when the group is written: from then on the log knows the transactions.
+    pub(in crate::partition) fn written(&mut self) {
+        self.agreed.clear();
+    }
+}
+
+fn with_guard(voucher: Voucher, guard: Guard) -> Voucher {
+    match voucher {
+        Voucher::Waived => Voucher::Waived,
+        _ => Voucher::Guard(guard),
+    }
+}

@@ -1,0 +1,190 @@
+//! AddPartitionsToTxn (24), versions 0–5: adds partitions to a transaction.
+//!
+//! Until v3 clients send it for their own transaction. From v4 on brokers send it for clients, for several transactions
+//! at once, and can also ask whether partitions were added (KIP-890).
+//!
+//! Errors of a partition: UNKNOWN_TOPIC_OR_PARTITION, TOPIC_AUTHORIZATION_FAILED. The others then get
+//! OPERATION_NOT_ATTEMPTED, because either all partitions are added or none. Errors of the coordinator apply to all
+//! partitions. INVALID_PRODUCER_ID_MAPPING, PRODUCER_FENCED (before v2 INVALID_PRODUCER_EPOCH): another producer uses
+//! the transactional id now. CONCURRENT_TRANSACTIONS: the previous transaction has not ended everywhere, and the client
+//! retries. TRANSACTION_ABORTABLE: a broker has asked for a partition that was not added.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use crate::api::context::Call;
+use crate::api::permissions;
+use crate::api::transactions::{ask, fenced_before};
+use crate::coordinator::together::together;
+use crate::error::ErrorCode;
+use crate::transaction::request::{TransactionReply, TransactionRequest};
+use crate::types::{PartitionId, TopicPartition, is_internal_topic};
+use crate::wire::messages::add_partitions_to_txn::{
+    AddPartitionsToTxnPartitionResult, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse,
+    AddPartitionsToTxnResult, AddPartitionsToTxnTopic, AddPartitionsToTxnTopicResult,
+    AddPartitionsToTxnTransaction,
+};
+
+/// The first version for brokers.
+const BROKERS_FROM: i16 = 4;
+/// The most transactions of a request that are handled at the same time.
+const TOGETHER_MAX: usize = 64;
+/// The transaction version in which brokers add partitions for clients.
+const BROKER_ADDS: i16 = 2;
+/// How long the response to a broker waits for one transaction.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+pub(crate) async fn handle(
+    call: Call,
+    request: AddPartitionsToTxnRequest,
+) -> AddPartitionsToTxnResponse {
+    if call.version < BROKERS_FROM {
+        let transaction = AddPartitionsToTxnTransaction {
+            transactional_id: request.v3_and_below_transactional_id,
+            producer_id: request.v3_and_below_producer_id,
+            producer_epoch: request.v3_and_below_producer_epoch,
+            topics: request.v3_and_below_topics,
+            ..Default::default()
+        };
+        let results_by_topic_v3_and_below = add(&call, transaction).await;
+        return AddPartitionsToTxnResponse { results_by_topic_v3_and_below, ..Default::default() };
+    }
+    if let Err(code) = call.check_cluster(&permissions::ADD_PARTITIONS_AS_BROKER) {
+        return AddPartitionsToTxnResponse { error_code: code.code(), ..Default::default() };
+    }
+    let mut response = AddPartitionsToTxnResponse::default();
+    let mut transactions = request.transactions.into_iter().peekable();
+    while transactions.peek().is_some() {
+        // Together, because each waits until its record is committed.
+        let some = transactions.by_ref().take(TOGETHER_MAX);
+        let results = together(some.map(|transaction| result_of(&call, transaction))).await;
+        response.results_by_transaction.extend(results);
+    }
+    response
+}
+
+async fn result_of(
+    call: &Call,
+    transaction: AddPartitionsToTxnTransaction,
+) -> AddPartitionsToTxnResult {
+    let transactional_id = transaction.transactional_id.clone();
+    let topic_results = add(call, transaction).await;
+    AddPartitionsToTxnResult { transactional_id, topic_results, ..Default::default() }
+}
+
+/// Adds partitions to one transaction, all or none.
+async fn add(
+    call: &Call,
+    transaction: AddPartitionsToTxnTransaction,
+) -> Vec<AddPartitionsToTxnTopicResult> {
+    let AddPartitionsToTxnTransaction { transactional_id, topics, .. } = &transaction;
+    let is_client = call.version < BROKERS_FROM;
+    if is_client && let Err(code) = call.check(&permissions::ADD_PARTITIONS, transactional_id) {
+        return results(named(topics).map(|one| (one, code)));
+    }
+    let mut judged = judge(call, topics, is_client);
+    if judged.values().any(|code| *code != ErrorCode::None) {
+        let attempted = judged.values_mut().filter(|code| **code == ErrorCode::None);
+        attempted.for_each(|code| *code = ErrorCode::OperationNotAttempted);
+        return results(judged.into_iter());
+    }
+    // Copied only after all were found, because a request may name a million partitions that do not exist.
+    let partitions: Vec<TopicPartition> = judged
+        .into_keys()
+        .map(|(topic, partition)| TopicPartition::new(topic, partition))
+        .collect();
+    let reply = ask(call, transactional_id, |_| TransactionRequest::AddPartitions {
+        transactional_id: transactional_id.clone(),
+        producer_id: transaction.producer_id,
+        producer_epoch: transaction.producer_epoch,
+        partitions: partitions.clone(),
+        verify_only: transaction.verify_only,
+        client_version: if is_client { 0 } else { BROKER_ADDS },
+    });
+    let reply = if is_client { reply.await } else { in_time(reply).await };
+    match reply {
+        Ok(TransactionReply::AddPartitions(answers)) => {
+            let told = |code| fenced_before(2, call.version, code);
+            results(answers.iter().map(|(one, code)| (name(one), told(*code))))
+        }
+        Ok(reply) => results(partitions.iter().map(|one| (name(one), reply.error()))),
+        Err(code) => results(partitions.iter().map(|one| (name(one), code))),
+    }
+}
+
+/// The answer about one of the transactions in a broker's request. A shard answers late if a follower does not take its
+/// records. The others must not wait for it, nor what the broker asks next. Its producer tries again.
+async fn in_time<T>(answer: impl Future<Output = Result<T, ErrorCode>>) -> Result<T, ErrorCode> {
+    timeout(PATIENCE, answer).await.unwrap_or(Err(ErrorCode::CoordinatorNotAvailable))
+}
+
+/// Checks each partition: it must exist, and the client must be allowed to write to it.
+fn judge<'a>(
+    call: &Call,
+    topics: &'a [AddPartitionsToTxnTopic],
+    is_client: bool,
+) -> BTreeMap<Named<'a>, ErrorCode> {
+    let image = call.context.image();
+    let mut judged = BTreeMap::new();
+    for topic in topics {
+        let may_write = !is_client
+            || !is_internal_topic(&topic.name)
+                && call.may(&permissions::ADD_PARTITIONS_TOPIC, &topic.name);
+        for partition in &topic.partitions {
+            let code = if !may_write {
+                permissions::ADD_PARTITIONS_TOPIC.error
+            } else if image.topics.partition(&topic.name, *partition).is_none() {
+                ErrorCode::UnknownTopicOrPartition
+            } else {
+                ErrorCode::None
+            };
+            judged.insert((&*topic.name, *partition), code);
+        }
+    }
+    judged
+}
+
+/// A partition with its topic's name, borrowed from the request.
+type Named<'a> = (&'a str, PartitionId);
+
+fn name(one: &TopicPartition) -> Named<'_> {
+    (&one.topic, one.partition)
+}
+
+fn named(topics: &[AddPartitionsToTxnTopic]) -> impl Iterator<Item = Named<'_>> {
+    topics
+        .iter()
+        .flat_map(|topic| topic.partitions.iter().map(|partition| (&*topic.name, *partition)))
+}
+
+fn results<'a>(
+    answers: impl Iterator<Item = (Named<'a>, ErrorCode)>,
+) -> Vec<AddPartitionsToTxnTopicResult> {
+    let mut by_topic: BTreeMap<&str, Vec<AddPartitionsToTxnPartitionResult>> = BTreeMap::new();
+    for ((topic, partition), code) in answers {
+        by_topic.entry(topic).or_default().push(AddPartitionsToTxnPartitionResult {
+            partition_index: partition,
+            partition_error_code: code.code(),
+            ..Default::default()
+        });
+    }
+    let result = |(name, results_by_partition): (&str, _)| AddPartitionsToTxnTopicResult {
+        name: name.to_owned(),
+        results_by_partition,
+        ..Default::default()
+    };
+    by_topic.into_iter().map(result).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_silent_shard_holds_up_other_transactions_for_a_moment_only() {
+        let silent = std::future::pending::<Result<(), ErrorCode>>();
+        assert_eq!(in_time(silent).await, Err(ErrorCode::CoordinatorNotAvailable));
+    }
+}

@@ -1,0 +1,67 @@
+//! AddRaftVoter (80), versions 0-1: adds a controller to the voters of the metadata quorum (KIP-853).
+//!
+//! v1 can be answered before the commit (KIP-1186). A controller that joins by itself sends it, too.
+//!
+//! The leader of the quorum asks the new voter for its versions, and waits until it has caught up. A broker forwards
+//! the request to it; another controller answers NOT_LEADER_OR_FOLLOWER. Other errors: INCONSISTENT_CLUSTER_ID,
+//! INVALID_REQUEST, DUPLICATE_VOTER, UNSUPPORTED_VERSION while the configuration names the voters, and
+//! REQUEST_TIMED_OUT for all that may succeed later, with the reason.
+
+use crate::api::context::Call;
+use crate::api::permissions;
+use crate::api::quorum::{change_voters, check_cluster_id};
+use crate::error::{ApiError, ErrorCode};
+use crate::raft::machine::step::VoterChange;
+use crate::raft::voters::{Endpoint, ReplicaKey, Voter};
+use crate::wire::messages::add_raft_voter::{AddRaftVoterRequest, AddRaftVoterResponse};
+
+pub(crate) async fn handle(call: Call, request: AddRaftVoterRequest) -> AddRaftVoterResponse {
+    let change = match asked(&call, &request) {
+        Ok(change) => change,
+        Err(error) => return answer(Err(error)),
+    };
+    let changed = change_voters(&call, &request, change, answer).await;
+    changed.unwrap_or_else(|code| answer(Err(code.into())))
+}
+
+fn answer(outcome: Result<(), ApiError>) -> AddRaftVoterResponse {
+    let error = outcome.err();
+    AddRaftVoterResponse {
+        error_code: error.as_ref().map_or(0, |error| error.code.code()),
+        error_message: error.map(|error| error.text().to_owned()),
+        ..Default::default()
+    }
+}
+
+fn asked(call: &Call, request: &AddRaftVoterRequest) -> Result<VoterChange, ApiError> {
+    call.check_whole(&permissions::ADD_RAFT_VOTER)?;
+    check_cluster_id(&call.context, request.cluster_id.as_deref())?;
+    let invalid = |why: String| Err(ApiError::new(ErrorCode::InvalidRequest, why));
+    if request.voter_id < 0 || request.voter_directory_id.is_zero() {
+        return invalid("Add voter request didn't include a valid voter".to_owned());
+    }
+    let listener = call.context.config.load().controller_listener_name();
+    let endpoints = request.listeners.iter().map(|listener| Endpoint {
+        name: listener.name.clone(),
+        host: listener.host.clone(),
+        port: listener.port,
+    });
+    let mut endpoints: Vec<_> = endpoints.collect();
+    let Some(default) = endpoints.iter().position(|at| at.name.eq_ignore_ascii_case(&listener))
+    else {
+        return invalid(format!(
+            "Add voter request didn't include the endpoint ({}) for the default listener {listener}",
+            endpoints.iter().map(|at| &*at.name).collect::<Vec<_>>().join(", ")
+        ));
+    };
+    // Controllers connect to the first one.
+    endpoints.swap(0, default);
+    Ok(VoterChange::Add {
+        voter: Voter {
+            key: ReplicaKey::new(request.voter_id, request.voter_directory_id),
+            endpoints,
+            kraft_versions: (0, 0),
+        },
+        ack_when_committed: request.ack_when_committed,
+    })
+}

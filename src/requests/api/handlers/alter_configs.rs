@@ -1,0 +1,79 @@
+//! AlterConfigs (33), versions 0–2: replaces all settings of a resource (KIP-133). IncrementalAlterConfigs is its
+//! successor, but older clients still use it.
+//!
+//! Settings that are not in the request return to their defaults, so two clients that change different keys undo each
+//! other's changes.
+
+use crate::api::config_changes;
+use crate::api::context::Call;
+use crate::api::forward;
+use crate::api::permissions;
+use crate::config::Config;
+use crate::config::dynamic::Settings;
+use crate::error::ApiError;
+use crate::metadata::configs::ResourceType;
+use crate::wire::messages::alter_configs::{
+    AlterConfigsRequest, AlterConfigsResource, AlterConfigsResourceResponse, AlterConfigsResponse,
+};
+
+/// The permissions for settings of the cluster, of a topic, and of a group.
+const ROWS: [&permissions::Permission; 3] = [
+    &permissions::ALTER_CONFIGS,
+    &permissions::ALTER_TOPIC_CONFIGS,
+    &permissions::ALTER_GROUP_CONFIGS,
+];
+
+pub(crate) async fn handle(call: Call, request: AlterConfigsRequest) -> AlterConfigsResponse {
+    let config = config_changes::current_config(&call.context, &call.context.image());
+    let resources = &request.resources;
+    let judges_brokers = config_changes::judges_brokers(&call);
+    let judged = config_changes::judge_all(&call, ROWS, resources, id, None, |resource| {
+        judge(&config, resource, judges_brokers)
+    });
+    let judged = judged.into_iter().map(|judgement| judgement.map(|()| None)).collect();
+    let ask = async |resources| {
+        let passed_on = AlterConfigsRequest { resources, ..request.clone() };
+        Ok(forward::ask(&call, passed_on, None).await?.responses)
+    };
+    let responses = config_changes::pass_on(resources, judged, ask, refused).await;
+    AlterConfigsResponse { responses, ..Default::default() }
+}
+
+fn id(resource: &AlterConfigsResource) -> (i8, &str) {
+    (resource.resource_type, &resource.resource_name)
+}
+
+fn judge(
+    config: &Config,
+    resource: &AlterConfigsResource,
+    judges_brokers: bool,
+) -> Result<(), ApiError> {
+    let change = |(name, value): (&'_ str, Option<&'_ str>)| {
+        (name.to_owned(), value.unwrap_or_default().to_owned())
+    };
+    let pairs =
+        || resource.configs.iter().map(|change| (change.name.as_str(), change.value.as_deref()));
+    let changes: Vec<_> = pairs().map(|(name, value)| (name, value.is_none())).collect();
+    config_changes::check_changes(&changes)?;
+    let name = resource.resource_name.as_str();
+    match ResourceType(resource.resource_type) {
+        ResourceType::BROKER if judges_brokers => {
+            if !name.is_empty() {
+                config_changes::check_node(config, name)?;
+            }
+            let settings: Settings = pairs().map(change).collect();
+            config_changes::judge_settings(config, &settings, !name.is_empty())
+        }
+        other => config_changes::check_type(other),
+    }
+}
+
+fn refused(resource: &AlterConfigsResource, error: &ApiError) -> AlterConfigsResourceResponse {
+    AlterConfigsResourceResponse {
+        error_code: error.code.code(),
+        error_message: Some(error.text().to_owned()),
+        resource_type: resource.resource_type,
+        resource_name: resource.resource_name.clone(),
+        ..Default::default()
+    }
+}

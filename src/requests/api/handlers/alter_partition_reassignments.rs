@@ -1,0 +1,49 @@
+//! AlterPartitionReassignments (45), versions 0-1: starts and cancels moves of replicas between brokers (KIP-455).
+//!
+//! v1 can forbid changes of the replication factor (KIP-860).
+
+use crate::api::context::Call;
+use crate::api::{forward, permissions};
+use crate::error::ApiError;
+use crate::wire::messages::alter_partition_reassignments::{
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ReassignablePartition,
+    ReassignablePartitionResponse, ReassignableTopic, ReassignableTopicResponse,
+};
+
+pub(crate) async fn handle(
+    call: Call,
+    request: AlterPartitionReassignmentsRequest,
+) -> AlterPartitionReassignmentsResponse {
+    let timeout_ms = Some(request.timeout_ms);
+    let answer = match call.check_whole(&permissions::ALTER_REASSIGNMENTS) {
+        Ok(()) => forward::ask(&call, request.clone(), timeout_ms).await.map_err(ApiError::from),
+        Err(error) => Err(error),
+    };
+    answer.unwrap_or_else(|error| refused(request.topics, &error))
+}
+
+/// The response to a request that fails as a whole. The error also stands with each partition, but without its message:
+/// a short request could ask for many.
+fn refused(
+    topics: Vec<ReassignableTopic>,
+    error: &ApiError,
+) -> AlterPartitionReassignmentsResponse {
+    let error_code = error.code.code();
+    let partition = |partition: ReassignablePartition| ReassignablePartitionResponse {
+        partition_index: partition.partition_index,
+        error_code,
+        error_message: None,
+        ..Default::default()
+    };
+    let topic = |topic: ReassignableTopic| ReassignableTopicResponse {
+        name: topic.name,
+        partitions: topic.partitions.into_iter().map(partition).collect(),
+        ..Default::default()
+    };
+    AlterPartitionReassignmentsResponse {
+        error_code,
+        error_message: Some(error.text().to_owned()),
+        responses: topics.into_iter().map(topic).collect(),
+        ..Default::default()
+    }
+}

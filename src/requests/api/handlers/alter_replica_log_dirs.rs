@@ -1,0 +1,64 @@
+//! AlterReplicaLogDirs (34), versions 1-2: moves replicas between the log directories of this broker (KIP-113).
+//!
+//! The response is sent when copying has begun. A move to the replica's current directory cancels a move.
+//!
+//! The partition is served from its old directory until the copy has caught up and replaces it. REPLICA_NOT_AVAILABLE:
+//! the replica is not on this broker (Kafka also remembers the directory for later). UNKNOWN_TOPIC_OR_PARTITION: there
+//! is no such partition. LOG_DIR_NOT_FOUND: the path is not in `log.dirs`. KAFKA_STORAGE_ERROR: the directory is
+//! offline. INVALID_REPLICA_ASSIGNMENT: it is cordoned (KIP-1066). INVALID_TOPIC_EXCEPTION: the topic's name is too
+//! long for the directory of the copy.
+
+use std::path::PathBuf;
+
+use crate::api::context::Call;
+use crate::api::permissions;
+use crate::error::ErrorCode;
+use crate::partition::mover_actor::AlterLogDir;
+use crate::types::TopicPartition;
+use crate::wire::messages::alter_replica_log_dirs::{
+    AlterReplicaLogDir, AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
+    AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse,
+};
+
+pub(crate) async fn handle(
+    call: Call,
+    request: AlterReplicaLogDirsRequest,
+) -> AlterReplicaLogDirsResponse {
+    let mut response = AlterReplicaLogDirsResponse::default();
+    let refused = call.check_whole(&permissions::ALTER_REPLICA_LOG_DIRS).err();
+    for dir in &request.dirs {
+        for topic in &dir.topics {
+            let mut partitions = Vec::new();
+            for &partition_index in &topic.partitions {
+                let code = match &refused {
+                    Some(error) => error.code,
+                    None => alter(&call, dir, &topic.name, partition_index).await,
+                };
+                partitions.push(AlterReplicaLogDirPartitionResult {
+                    partition_index,
+                    error_code: code.code(),
+                    ..Default::default()
+                });
+            }
+            response.results.push(AlterReplicaLogDirTopicResult {
+                topic_name: topic.name.clone(),
+                partitions,
+                ..Default::default()
+            });
+        }
+    }
+    response
+}
+
+async fn alter(call: &Call, dir: &AlterReplicaLogDir, topic: &str, partition: i32) -> ErrorCode {
+    let name = TopicPartition::new(topic, partition);
+    let wanted = AlterLogDir { name, path: PathBuf::from(&dir.path) };
+    let exists = || call.context.image().topics.partition(topic, partition).is_some();
+    match call.context.mover.ask(wanted).await {
+        Ok(Ok(())) => ErrorCode::None,
+        // Tools take REPLICA_NOT_AVAILABLE for a replica that is about to come, and would wait for it.
+        Ok(Err(ErrorCode::ReplicaNotAvailable)) if !exists() => ErrorCode::UnknownTopicOrPartition,
+        Ok(Err(code)) => code,
+        Err(_) => ErrorCode::ReplicaNotAvailable,
+    }
+}

@@ -1,0 +1,113 @@
+//! AlterShareGroupOffsets (91), version 0: sets where a share group without members begins to read (KIP-932).
+//!
+//! NON_EMPTY_GROUP. GROUP_ID_NOT_FOUND: the group has another type; one that does not exist is created.
+//! COORDINATOR_LOAD_IN_PROGRESS: the share coordinator still works for the group.
+
+use super::share_group_heartbeat::{Unit, ask, initialize};
+use crate::api::context::{Call, Context};
+use crate::api::permissions;
+use crate::error::ErrorCode;
+use crate::group::share::request::{ShareReply, ShareRequest};
+use crate::wire::messages::alter_share_group_offsets::{
+    AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestTopic,
+    AlterShareGroupOffsetsResponse, AlterShareGroupOffsetsResponsePartition,
+    AlterShareGroupOffsetsResponseTopic,
+};
+use crate::wire::messages::initialize_share_group_state::InitializeShareGroupStateResponse;
+
+pub(crate) async fn handle(
+    call: Call,
+    mut request: AlterShareGroupOffsetsRequest,
+) -> AlterShareGroupOffsetsResponse {
+    if !call.serves_share_groups() {
+        return refused(ErrorCode::UnsupportedVersion);
+    }
+    if let Err(code) = call.check(&permissions::ALTER_SHARE_OFFSETS, &request.group_id) {
+        return refused(code);
+    }
+    let image = call.context.image();
+    let mut denied = Vec::new();
+    request.topics.retain(|topic| {
+        let granted = call.check(&permissions::ALTER_SHARE_OFFSETS_TOPIC, &topic.topic_name);
+        let known = image.topics.id(&topic.topic_name).ok_or(ErrorCode::UnknownTopicOrPartition);
+        let refusal = granted.and(known.map(drop)).err();
+        denied.extend(refusal.map(|code| refused_topic(topic, code)));
+        refusal.is_none()
+    });
+    if request.group_id.is_empty() {
+        return refused(ErrorCode::InvalidGroupId);
+    }
+    let mut response = alter(&call.context, request.clone()).await;
+    let fenced = ErrorCode::FencedStateEpoch.code();
+    let mut altered = response.responses.iter().flat_map(|topic| &topic.partitions);
+    if altered.any(|partition| partition.error_code == fenced) {
+        // A former group of this name has left state. The group has learned its epoch, and is above it.
+        response = alter(&call.context, request).await;
+    }
+    if response.error_code == 0 {
+        response.responses.splice(..0, denied);
+    }
+    response
+}
+
+async fn alter(
+    context: &Context,
+    request: AlterShareGroupOffsetsRequest,
+) -> AlterShareGroupOffsetsResponse {
+    let group_id = request.group_id.clone();
+    match ask(context, &group_id, ShareRequest::AlterOffsets(request)).await {
+        Ok(ShareReply::AlterOffsets { mut response, initialize: asked }) => {
+            if let Some(request) = asked {
+                let results = initialize(context, request, Unit::Partition).await;
+                apply(&mut response, &results);
+            }
+            response
+        }
+        Ok(_) => refused(ErrorCode::UnknownServerError),
+        Err(code) => refused(code),
+    }
+}
+
+/// Puts the errors of the share coordinator into the response.
+fn apply(
+    response: &mut AlterShareGroupOffsetsResponse,
+    results: &InitializeShareGroupStateResponse,
+) {
+    for topic in &mut response.responses {
+        let found = results.results.iter().find(|result| result.topic_id == topic.topic_id);
+        for result in found.into_iter().flat_map(|found| &found.partitions) {
+            let mut altered = topic.partitions.iter_mut();
+            let altered = altered.find(|altered| altered.partition_index == result.partition);
+            if let Some(altered) = altered.filter(|altered| altered.error_code == 0) {
+                altered.error_code = result.error_code;
+                altered.error_message.clone_from(&result.error_message);
+            }
+        }
+    }
+}
+
+fn refused_topic(
+    topic: &AlterShareGroupOffsetsRequestTopic,
+    code: ErrorCode,
+) -> AlterShareGroupOffsetsResponseTopic {
+    let partition = |partition_index| AlterShareGroupOffsetsResponsePartition {
+        partition_index,
+        error_code: code.code(),
+        error_message: Some(code.message().into()),
+        ..AlterShareGroupOffsetsResponsePartition::default()
+    };
+    let indexes = topic.partitions.iter().map(|partition| partition.partition_index);
+    AlterShareGroupOffsetsResponseTopic {
+        topic_name: topic.topic_name.clone(),
+        partitions: indexes.map(partition).collect(),
+        ..AlterShareGroupOffsetsResponseTopic::default()
+    }
+}
+
+fn refused(code: ErrorCode) -> AlterShareGroupOffsetsResponse {
+    AlterShareGroupOffsetsResponse {
+        error_code: code.code(),
+        error_message: Some(code.message().into()),
+        ..AlterShareGroupOffsetsResponse::default()
+    }
+}

@@ -1,0 +1,137 @@
+//! ApiVersions (18), versions 0–5.
+//!
+//! Lists the APIs of this listener, and the features of the cluster (KIP-584). An unknown version gets
+//! `UNSUPPORTED_VERSION` in the format of version 0, so that the client can retry (KIP-511).
+//!
+//! This is the first request of nearly every connection, and the only one that clients of any age must understand. It
+//! needs no permission, because clients send it before they authenticate. INVALID_REQUEST: the software name is not
+//! valid as a metric label. REBOOTSTRAP_REQUIRED: the client names another node, or one of another cluster (v5,
+//! KIP-1242). An address or a proxy has misled it, and it begins anew at its bootstrap servers.
+//!
+//! The versions of an API do not depend on `metadata.version`, as on a broker's listener in Kafka.
+
+use crate::api::answer::Pending;
+use crate::api::context::{Call, Head, ListenerKind};
+use crate::api::quorum::has_dynamic_voters;
+use crate::api::table::{decode, served};
+use crate::api::{Refusal, frame};
+use crate::error::ErrorCode;
+use crate::metadata::features;
+use crate::types::NONE;
+use crate::wire::api_key::ApiKey;
+use crate::wire::codec::Reader;
+use crate::wire::messages::api_versions::{
+    ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
+};
+
+/// The longest software name and version that a connection stores, in bytes.
+const SOFTWARE_BYTES_MAX: usize = 512;
+
+/// Starts an ApiVersions request.
+pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
+    let answered = |head: Head, response: &ApiVersionsResponse| -> Pending {
+        Box::pin(std::future::ready(frame::<ApiVersionsRequest>(head, response)))
+    };
+    if !ApiKey::ApiVersions.versions().contains(&call.version) {
+        let response = ApiVersionsResponse {
+            error_code: ErrorCode::UnsupportedVersion.code(),
+            api_keys: vec![api_version(ApiKey::ApiVersions)],
+            ..Default::default()
+        };
+        return Ok(answered(Head { version: 0, ..call.head() }, &response));
+    }
+    let request: ApiVersionsRequest = decode(&call, reader)?;
+    if let Err(code) = check(&call, &request) {
+        let response = ApiVersionsResponse { error_code: code.code(), ..Default::default() };
+        return Ok(answered(call.head(), &response));
+    }
+    let software = (request.client_software_name, request.client_software_version);
+    if software.0.len() + software.1.len() <= SOFTWARE_BYTES_MAX {
+        note_software(&call, software);
+    }
+    Ok(answered(call.head(), &response(&call)))
+}
+
+/// Checks what the client says of itself, and whether it has reached the node that it wants.
+fn check(call: &Call, request: &ApiVersionsRequest) -> Result<(), ErrorCode> {
+    let software = [&request.client_software_name, &request.client_software_version];
+    if call.version >= 3 && !software.iter().all(|name| is_software_name(name)) {
+        return Err(ErrorCode::InvalidRequest);
+    }
+    let context = &call.context;
+    match &request.cluster_id {
+        // Half an address is none.
+        Some(_) if request.node_id == NONE => Err(ErrorCode::InvalidRequest),
+        None if request.node_id != NONE => Err(ErrorCode::InvalidRequest),
+        Some(cluster_id) if call.session.kind == ListenerKind::Broker => {
+            let is_here = *cluster_id == context.cluster_id && request.node_id == context.node_id;
+            if is_here { Ok(()) } else { Err(ErrorCode::RebootstrapRequired) }
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Keeps the software's name and version with the connection. The first request counts.
+fn note_software(call: &Call, software: (String, String)) {
+    let session = &call.session;
+    if session.software.set(software).is_ok()
+        && let Some((name, version)) = session.software.get()
+    {
+        let mark = call.context.metrics.software.count(&session.listener, name, version);
+        // It cannot be set: the software was not.
+        let _ = session.software_mark.set(mark);
+    }
+}
+
+/// Kafka's pattern for software names: letters and digits, with dashes and dots inside.
+fn is_software_name(name: &str) -> bool {
+    let inner = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '.';
+    let outer = |c: Option<char>| c.is_some_and(|c| c.is_ascii_alphanumeric());
+    name.chars().all(inner) && outer(name.chars().next()) && outer(name.chars().last())
+}
+
+fn api_version(key: ApiKey) -> ApiVersion {
+    let offered = key.offered_versions();
+    let (min_version, max_version) = (*offered.start(), *offered.end());
+    ApiVersion { api_key: key.code(), min_version, max_version, ..Default::default() }
+}
+
+/// The APIs of this listener. Telemetry is included only if it is enabled.
+fn offered(call: &Call) -> impl Iterator<Item = ApiKey> {
+    let received = call.context.telemetry.is_some();
+    let of_telemetry = [ApiKey::GetTelemetrySubscriptions, ApiKey::PushTelemetry];
+    served(call.session.kind).filter(move |key| received || !of_telemetry.contains(key))
+}
+
+fn response(call: &Call) -> ApiVersionsResponse {
+    let image = call.context.image();
+    let mut response = ApiVersionsResponse {
+        api_keys: offered(call).map(api_version).collect(),
+        finalized_features_epoch: image.provenance.offset,
+        ..Default::default()
+    };
+    for (name, range) in features::supported() {
+        // Before version 4 clients do not accept a minimum of 0 (KIP-1022).
+        if call.version < 4 && range.min == 0 {
+            continue;
+        }
+        response.supported_features.push(SupportedFeatureKey {
+            name: name.to_owned(),
+            min_version: range.min,
+            max_version: range.max,
+            ..Default::default()
+        });
+    }
+    // The quorum's own feature has no record. It follows from the voters.
+    let kraft = has_dynamic_voters(call).then_some((features::KRAFT_VERSION, 1));
+    let finalized = image.features.iter().filter(|(_, level)| *level > 0).chain(kraft);
+    for (name, level) in finalized {
+        response.finalized_features.push(FinalizedFeatureKey {
+            name: name.to_owned(),
+            max_version_level: level,
+            min_version_level: level,
+            ..Default::default()
+        });
+    }
+    response
+}

@@ -1,0 +1,55 @@
+//! BeginQuorumEpoch (53), versions 0-1: a controller announces that it leads the quorum (KIP-595).
+//!
+//! v1 names the receiving voter, and the leader's endpoints (KIP-853). Only on controller listeners.
+//!
+//! Voters that hear nothing of a leader would stand for election themselves; this tells them before their first fetch.
+//!
+//! Errors: FENCED_LEADER_EPOCH if the epoch is over (the response names the present leader), INVALID_VOTER_KEY,
+//! INCONSISTENT_VOTER_SET for a leader that is no voter or the second of its epoch, BROKER_NOT_AVAILABLE.
+
+use crate::api::context::Call;
+use crate::api::permissions;
+use crate::api::quorum::{Verdict, check_cluster, check_sender, elect, only, verdict_response};
+use crate::error::ErrorCode;
+use crate::raft::machine::step::ElectionRequest;
+use crate::raft::voters::ReplicaKey;
+use crate::wire::messages::begin_quorum_epoch::{
+    BeginQuorumEpochRequest, BeginQuorumEpochResponse, PartitionData,
+};
+
+pub(crate) async fn handle(
+    call: Call,
+    request: BeginQuorumEpochRequest,
+) -> BeginQuorumEpochResponse {
+    match asked(&call, &request) {
+        Ok(request) => {
+            verdict_response!(
+                begin_quorum_epoch::BeginQuorumEpochResponse,
+                elect(&call, request).await
+            )
+        }
+        Err(error) => BeginQuorumEpochResponse { error_code: error.code(), ..Default::default() },
+    }
+}
+
+fn asked(call: &Call, request: &BeginQuorumEpochRequest) -> Result<ElectionRequest, ErrorCode> {
+    check_sender(call, &permissions::BEGIN_QUORUM_EPOCH)?;
+    check_cluster(&call.context, request.cluster_id.as_deref())?;
+    let topics =
+        request.topics.iter().map(|topic| (topic.topic_name.as_str(), &topic.partitions[..]));
+    let partition: &PartitionData = only(topics, |partition| partition.partition_index)?;
+    let quorum = &call.context.quorum;
+    if quorum.kraft_version() > 0 && partition.leader_epoch >= quorum.leader_and_epoch().epoch {
+        // It may be a voter that this node does not know yet.
+        let endpoints = &request.leader_endpoints;
+        let same = endpoints.iter().find(|at| at.name == quorum.listener());
+        if let Some(at) = same.or(endpoints.first()) {
+            quorum.hear_address(partition.leader_id, (at.host.clone(), at.port));
+        }
+    }
+    Ok(ElectionRequest::BeginEpoch {
+        leader_id: partition.leader_id,
+        epoch: partition.leader_epoch,
+        voter: ReplicaKey::new(request.voter_id, partition.voter_directory_id),
+    })
+}

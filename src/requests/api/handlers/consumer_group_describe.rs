@@ -1,0 +1,76 @@
+//! ConsumerGroupDescribe (69), versions 0-1: describes consumer groups (KIP-848).
+//!
+//! v1 adds the protocol of each member (KIP-1099). If the caller may not see a topic of the group, it gets an error
+//! instead.
+//!
+//! GROUP_ID_NOT_FOUND: also for a group of another type. INVALID_GROUP_ID: the group id is empty. UNSUPPORTED_VERSION:
+//! the protocol is disabled.
+
+use crate::api::context::Call;
+use crate::api::{dedup, permissions};
+use crate::error::ErrorCode;
+use crate::group::request::{GroupReply, GroupRequest};
+use crate::security::vocabulary::ResourceType;
+use crate::wire::messages::consumer_group_describe::{
+    ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DescribedGroup,
+};
+
+pub(crate) async fn handle(
+    call: Call,
+    mut request: ConsumerGroupDescribeRequest,
+) -> ConsumerGroupDescribeResponse {
+    dedup::keep_first(&mut request.group_ids, String::clone);
+    let mut response = ConsumerGroupDescribeResponse::default();
+    for group_id in request.group_ids {
+        if !call.serves_consumer_groups() {
+            response.groups.push(refused(group_id, ErrorCode::UnsupportedVersion));
+            continue;
+        }
+        if let Err(code) = call.check(&permissions::CONSUMER_DESCRIBE, &group_id) {
+            response.groups.push(refused(group_id, code));
+            continue;
+        }
+        if group_id.is_empty() {
+            response.groups.push(refused(group_id, ErrorCode::InvalidGroupId));
+            continue;
+        }
+        let asked = GroupRequest::DescribeConsumers { group_ids: vec![group_id.clone()] };
+        let described = match call.context.groups.ask(&group_id, asked).await {
+            Ok(GroupReply::DescribeConsumers(groups)) => groups,
+            Ok(_) => vec![refused(group_id, ErrorCode::UnknownServerError)],
+            Err(code) => vec![refused(group_id, code)],
+        };
+        response.groups.extend(described.into_iter().map(|group| veil(&call, group)));
+    }
+    if request.include_authorized_operations {
+        for group in response.groups.iter_mut().filter(|group| group.error_code == 0) {
+            group.authorized_operations = call.operations(ResourceType::Group, &group.group_id);
+        }
+    }
+    response
+}
+
+/// Replaces a group by an error if the caller may not see all of its topics.
+fn veil(call: &Call, group: DescribedGroup) -> DescribedGroup {
+    let assignments =
+        group.members.iter().flat_map(|member| [&member.assignment, &member.target_assignment]);
+    let is_seen = assignments
+        .flat_map(|assignment| &assignment.topic_partitions)
+        .all(|topic| call.may(&permissions::CONSUMER_DESCRIBE_TOPIC, &topic.topic_name));
+    if is_seen {
+        return group;
+    }
+    DescribedGroup {
+        error_code: ErrorCode::TopicAuthorizationFailed.code(),
+        error_message: Some(
+            "The group has described topic(s) that the client is not authorized to describe."
+                .into(),
+        ),
+        members: Vec::new(),
+        ..group
+    }
+}
+
+fn refused(group_id: String, code: ErrorCode) -> DescribedGroup {
+    DescribedGroup { error_code: code.code(), group_id, ..DescribedGroup::default() }
+}

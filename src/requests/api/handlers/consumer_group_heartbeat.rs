@@ -1,0 +1,68 @@
+//! ConsumerGroupHeartbeat (68), versions 0-1: a member of a consumer group joins, stays, leaves (KIP-848).
+//!
+//! v1 adds subscriptions by regular expression, and member ids that clients choose. Served if `group.version` is 1 and
+//! `group.coordinator.rebalance.protocols` includes `consumer`.
+//!
+//! This request replaces JoinGroup, SyncGroup, Heartbeat and LeaveGroup. Each response can have a new assignment, and
+//! the member reports its partitions. UNKNOWN_MEMBER_ID and FENCED_MEMBER_EPOCH: join again with epoch 0, and give up
+//! all partitions. UNRELEASED_INSTANCE_ID: the previous static member has not left. UNSUPPORTED_ASSIGNOR,
+//! INVALID_REGULAR_EXPRESSION, GROUP_MAX_SIZE_REACHED, INVALID_REQUEST: fatal.
+
+use std::time::Duration;
+
+use super::join_group::request_context;
+use crate::api::context::Call;
+use crate::api::permissions;
+use crate::error::ErrorCode;
+use crate::group::consumer::heartbeat::ConsumerHeartbeat;
+use crate::group::request::{GroupReply, GroupRequest};
+use crate::wire::messages::consumer_group_heartbeat::{
+    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
+};
+
+/// Delays responses to members that leave, or get a new assignment.
+///
+/// librdkafka up to 2.12 can mistake a very fast response to its leave for one that belongs to its next membership. It
+/// can also rejoin without required fields if it leaves while the application has not seen a new assignment. Both end
+/// in a fatal error. Kafka is never that fast.
+const DECENCY: Duration = Duration::from_millis(10);
+
+pub(crate) async fn handle(
+    call: Call,
+    request: ConsumerGroupHeartbeatRequest,
+) -> ConsumerGroupHeartbeatResponse {
+    if !call.serves_consumer_groups() {
+        return refused(ErrorCode::UnsupportedVersion);
+    }
+    if let Err(code) = call.check(&permissions::CONSUMER_HEARTBEAT, &request.group_id) {
+        return refused(code);
+    }
+    let mut names = request.subscribed_topic_names.iter().flatten();
+    let denied = |name: &String| call.check(&permissions::CONSUMER_HEARTBEAT_TOPIC, name).err();
+    if let Some(code) = names.find_map(denied) {
+        return refused(code);
+    }
+    let group_id = request.group_id.clone();
+    let member_epoch = request.member_epoch;
+    let asked = ConsumerHeartbeat { context: request_context(&call), request };
+    let asked = GroupRequest::ConsumerHeartbeat(Box::new(asked));
+    match call.context.groups.ask(&group_id, asked).await {
+        Ok(GroupReply::ConsumerHeartbeat(response)) => {
+            let is_moved = member_epoch > 0 && response.assignment.is_some();
+            if member_epoch < 0 || is_moved {
+                tokio::time::sleep(DECENCY).await;
+            }
+            response
+        }
+        Ok(_) => refused(ErrorCode::UnknownServerError),
+        Err(code) => refused(code),
+    }
+}
+
+fn refused(code: ErrorCode) -> ConsumerGroupHeartbeatResponse {
+    ConsumerGroupHeartbeatResponse {
+        error_code: code.code(),
+        error_message: Some(code.message().into()),
+        ..ConsumerGroupHeartbeatResponse::default()
+    }
+}

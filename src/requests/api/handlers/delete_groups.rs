@@ -1,0 +1,80 @@
+//! DeleteGroups (42), versions 0-3: deletes groups without members, and their offsets (KIP-229). Those of share groups
+//! are at the share coordinator, and are deleted first.
+//!
+//! NON_EMPTY_GROUP, GROUP_ID_NOT_FOUND. COORDINATOR_LOAD_IN_PROGRESS: the share coordinator still works for the group.
+//! A group that is named twice is answered once.
+//!
+//! The message of version 3 (KIP-1331) stays empty: Kafka fills it only when the plug-in that stores the topologies of
+//! streams groups fails, and there is no such plug-in here.
+
+use std::collections::BTreeSet;
+
+use super::delete_share_group_offsets::{delete_states, is_gone, tell};
+use super::share_group_heartbeat::ask;
+use crate::api::context::{Call, Context};
+use crate::api::permissions;
+use crate::error::ErrorCode;
+use crate::group::request::{GroupReply, GroupRequest};
+use crate::group::share::request::{ShareReply, ShareRequest};
+use crate::types::TopicId;
+use crate::wire::messages::delete_groups::{
+    DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse,
+};
+
+pub(crate) async fn handle(call: Call, request: DeleteGroupsRequest) -> DeleteGroupsResponse {
+    let mut response = DeleteGroupsResponse::default();
+    let mut seen = BTreeSet::new();
+    for group_id in request.groups_names {
+        if !seen.insert(group_id.clone()) {
+            continue;
+        }
+        let deleted = match call.check(&permissions::DELETE_GROUPS, &group_id) {
+            Ok(()) => delete(&call.context, &group_id).await,
+            Err(code) => Err(code),
+        };
+        response.results.push(DeletableGroupResult {
+            error_code: deleted.err().unwrap_or(ErrorCode::None).code(),
+            group_id,
+            ..DeletableGroupResult::default()
+        });
+    }
+    response
+}
+
+async fn delete(context: &Context, group_id: &str) -> Result<(), ErrorCode> {
+    let states = delete_share_states(context, group_id).await?;
+    let refusal = states.iter().map(|(_, code)| *code).find(|code| !is_gone(*code));
+    let deleted = match refusal {
+        Some(code) => Err(code),
+        None => delete_group(context, group_id).await,
+    };
+    if deleted.is_err() && !states.is_empty() {
+        // The group stays, and members that have joined since wait for the end of the deletion.
+        let _ = tell(context, group_id, &states).await;
+    }
+    deleted
+}
+
+async fn delete_group(context: &Context, group_id: &str) -> Result<(), ErrorCode> {
+    let asked = GroupRequest::Delete { group_ids: vec![group_id.to_owned()] };
+    let GroupReply::Delete(results) = context.groups.ask(group_id, asked).await? else {
+        return Err(ErrorCode::UnknownServerError);
+    };
+    match results.first().and_then(|result| ErrorCode::from_code(result.error_code)) {
+        Some(ErrorCode::None) => Ok(()),
+        code => Err(code.unwrap_or(ErrorCode::UnknownServerError)),
+    }
+}
+
+/// Deletes what the share coordinator has of the group, whether share groups are enabled or not: another group of this
+/// name could not begin otherwise. Returns the result of each topic.
+async fn delete_share_states(
+    context: &Context,
+    group_id: &str,
+) -> Result<Vec<(TopicId, ErrorCode)>, ErrorCode> {
+    let asked = ShareRequest::PrepareDeletion { group_id: group_id.into() };
+    match ask(context, group_id, asked).await? {
+        ShareReply::PrepareDeletion(Some(request)) => Ok(delete_states(context, request).await),
+        _ => Ok(Vec::new()),
+    }
+}

@@ -1,0 +1,108 @@
+//! DeleteRecords (21), versions 0–2: moves the log start offset; −1 means up to the high watermark (KIP-107).
+//!
+//! The new start offset applies at once. A segment is deleted when all of its records are before it. The response comes
+//! when no replica on a live node has the records any more: one of them could be elected, and serve them again.
+//! `low_watermark` is the least log start offset of these replicas.
+//!
+//! OFFSET_OUT_OF_RANGE: the offset exceeds the high watermark. POLICY_VIOLATION: the topic is compacted without a
+//! deletion policy. INVALID_TOPIC_EXCEPTION: the topic is internal. REQUEST_TIMED_OUT: the leader has deleted the
+//! records, but a follower may still have them after `timeout_ms`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::api::context::Call;
+use crate::api::permissions;
+use crate::error::ErrorCode;
+use crate::partition::replica::Replica;
+use crate::types::{NONE, Offset, PartitionId, TopicIdPartition, Uuid, is_internal_topic};
+use crate::wire::messages::delete_records::{
+    DeleteRecordsPartitionResult, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopic,
+    DeleteRecordsTopicResult,
+};
+
+/// A partition whose leader has deleted the records before this offset.
+type Deleted = (Arc<Replica>, Offset);
+
+pub(crate) async fn handle(call: Call, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
+    let timeout_ms = u64::try_from(request.timeout_ms).unwrap_or(0);
+    let deadline = Instant::now() + Duration::from_millis(timeout_ms);
+    let mut deleted = Vec::with_capacity(request.topics.len());
+    for topic in &request.topics {
+        deleted.push(delete_in(&call, topic).await);
+    }
+    // All leaders have deleted by now, so that the followers delete in all partitions at the same time.
+    let mut response = DeleteRecordsResponse::default();
+    for (topic, deleted) in request.topics.into_iter().zip(deleted) {
+        let mut partitions = Vec::with_capacity(deleted.len());
+        for (partition_index, deleted) in deleted {
+            let result = match deleted {
+                Ok(deleted) => until_gone(&call, deleted, deadline).await,
+                Err(code) => Err(code),
+            };
+            partitions.push(DeleteRecordsPartitionResult {
+                partition_index,
+                low_watermark: *result.as_ref().unwrap_or(&-1),
+                error_code: result.err().unwrap_or(ErrorCode::None).code(),
+                ..Default::default()
+            });
+        }
+        response.topics.push(DeleteRecordsTopicResult {
+            name: topic.name,
+            partitions,
+            ..Default::default()
+        });
+    }
+    response
+}
+
+/// Deletes records of one topic in this node's logs.
+async fn delete_in(
+    call: &Call,
+    topic: &DeleteRecordsTopic,
+) -> Vec<(PartitionId, Result<Deleted, ErrorCode>)> {
+    let granted = call.may_all(&permissions::DELETE_RECORDS, &topic.name, topic.partitions.len());
+    let topic_id = call.context.image().topics.id(&topic.name).unwrap_or(Uuid::ZERO);
+    let mut deleted = Vec::with_capacity(topic.partitions.len());
+    for wanted in &topic.partitions {
+        let id = TopicIdPartition { topic_id, partition: wanted.partition_index };
+        let result = if !granted {
+            Err(permissions::DELETE_RECORDS.error)
+        } else if is_internal_topic(&topic.name) {
+            Err(ErrorCode::InvalidTopicException)
+        } else {
+            delete(call, id, wanted.offset).await
+        };
+        deleted.push((wanted.partition_index, result));
+    }
+    deleted
+}
+
+async fn delete(call: &Call, id: TopicIdPartition, offset: Offset) -> Result<Deleted, ErrorCode> {
+    let replica = call.context.replica(&id)?;
+    replica.check_leader(NONE)?;
+    let config = &replica.settings().config;
+    if config.compact && !config.delete {
+        return Err(ErrorCode::PolicyViolation);
+    }
+    let high_watermark = replica.view().await?.high_watermark();
+    let offset = if offset == -1 { high_watermark } else { offset };
+    if offset < 0 || offset > high_watermark {
+        return Err(ErrorCode::OffsetOutOfRange);
+    }
+    let deleted = replica.with_log(move |log| log.delete_records(offset)).await?;
+    deleted.map_err(|error| error.code())?;
+    Ok((replica, offset))
+}
+
+/// Waits until no replica on a live node has the deleted records. Returns the first offset that one of them has.
+async fn until_gone(
+    call: &Call,
+    (replica, offset): Deleted,
+    deadline: Instant,
+) -> Result<Offset, ErrorCode> {
+    let is_alive = |node| call.context.image().cluster.is_alive(node);
+    replica.until_deleted(offset, deadline, is_alive).await
+}

@@ -1,0 +1,128 @@
+//! DeleteShareGroupOffsets (92), version 0: a share group without members forgets topics (KIP-932).
+//!
+//! NON_EMPTY_GROUP, GROUP_ID_NOT_FOUND. COORDINATOR_LOAD_IN_PROGRESS: the share coordinator still works for the group.
+//! UNKNOWN_TOPIC_OR_PARTITION: also for a topic that the group has not read.
+
+use super::share_group_heartbeat::ask;
+use crate::api::context::{Call, Context};
+use crate::api::permissions;
+use crate::error::ErrorCode;
+use crate::group::share::request::{ShareReply, ShareRequest};
+use crate::types::TopicId;
+use crate::wire::messages::delete_share_group_offsets::{
+    DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse,
+    DeleteShareGroupOffsetsResponseTopic,
+};
+use crate::wire::messages::delete_share_group_state::{
+    DeleteShareGroupStateRequest, DeleteStateResult,
+};
+
+pub(crate) async fn handle(
+    call: Call,
+    mut request: DeleteShareGroupOffsetsRequest,
+) -> DeleteShareGroupOffsetsResponse {
+    if !call.serves_share_groups() {
+        return refused(ErrorCode::UnsupportedVersion);
+    }
+    if let Err(code) = call.check(&permissions::DELETE_SHARE_OFFSETS, &request.group_id) {
+        return refused(code);
+    }
+    let mut denied = Vec::new();
+    request.topics.retain(|topic| {
+        let refusal = call.check(&permissions::DELETE_SHARE_OFFSETS_TOPIC, &topic.topic_name).err();
+        denied.extend(refusal.map(|code| answer(&topic.topic_name, TopicId::ZERO, code)));
+        refusal.is_none()
+    });
+    if request.group_id.is_empty() {
+        return refused(ErrorCode::InvalidGroupId);
+    }
+    let group_id = request.group_id.clone();
+    let asked = ShareRequest::DeleteOffsets(request);
+    let mut response = match ask(&call.context, &group_id, asked).await {
+        Ok(ShareReply::DeleteOffsets { mut response, delete }) => {
+            if let Some(request) = delete {
+                let deleted = delete_offsets(&call.context, request).await;
+                response.responses.splice(..0, deleted);
+            }
+            response
+        }
+        Ok(_) => refused(ErrorCode::UnknownServerError),
+        Err(code) => refused(code),
+    };
+    if response.error_code == 0 {
+        response.responses.extend(denied);
+    }
+    response
+}
+
+/// Has the share coordinator delete state, and tells the group the result.
+async fn delete_offsets(
+    context: &Context,
+    request: DeleteShareGroupStateRequest,
+) -> Vec<DeleteShareGroupOffsetsResponseTopic> {
+    let group_id = request.group_id.clone();
+    let image = context.image();
+    let results = delete_states(context, request).await;
+    let is_told = tell(context, &group_id, &results).await;
+    let topic = |(topic_id, code): &(TopicId, ErrorCode)| {
+        let name = image.topics.name(*topic_id).map(|name| &**name).unwrap_or_default();
+        let code = match (*code, &is_told) {
+            (ErrorCode::None, Err(code)) => *code,
+            (code, _) => code,
+        };
+        answer(name, *topic_id, code)
+    };
+    results.iter().map(topic).collect()
+}
+
+/// Has the share coordinator delete state. Returns the result of each topic.
+pub(in crate::api) async fn delete_states(
+    context: &Context,
+    request: DeleteShareGroupStateRequest,
+) -> Vec<(TopicId, ErrorCode)> {
+    let response = context.share_persister.delete(request).await;
+    let result = |topic: &DeleteStateResult| {
+        let mut codes = topic.partitions.iter().map(|partition| partition.error_code);
+        let refusal = codes.find(|code| *code != 0).map(ErrorCode::from_code);
+        let code = refusal.map(|code| code.unwrap_or(ErrorCode::UnknownServerError));
+        (topic.topic_id, code.unwrap_or(ErrorCode::None))
+    };
+    response.results.iter().map(result).collect()
+}
+
+/// Whether a topic has no state after this result. The share coordinator forgets deleted topics by itself.
+pub(in crate::api) const fn is_gone(code: ErrorCode) -> bool {
+    matches!(code, ErrorCode::None | ErrorCode::UnknownTopicOrPartition)
+}
+
+/// Tells the group which topics have no state any more.
+pub(in crate::api) async fn tell(
+    context: &Context,
+    group_id: &str,
+    results: &[(TopicId, ErrorCode)],
+) -> Result<(), ErrorCode> {
+    let (deleted, kept): (Vec<_>, Vec<_>) = results.iter().partition(|(_, code)| is_gone(*code));
+    let topics = |results: Vec<(TopicId, ErrorCode)>| results.iter().map(|(id, _)| *id).collect();
+    let group_id = group_id.to_owned();
+    let (deleted, kept) = (topics(deleted), topics(kept));
+    let told = ShareRequest::OffsetsDeleted { group_id: group_id.clone(), deleted, kept };
+    ask(context, &group_id, told).await.map(drop)
+}
+
+fn answer(name: &str, topic_id: TopicId, code: ErrorCode) -> DeleteShareGroupOffsetsResponseTopic {
+    DeleteShareGroupOffsetsResponseTopic {
+        topic_name: name.into(),
+        topic_id,
+        error_code: code.code(),
+        error_message: (code != ErrorCode::None).then(|| code.message().into()),
+        ..DeleteShareGroupOffsetsResponseTopic::default()
+    }
+}
+
+fn refused(code: ErrorCode) -> DeleteShareGroupOffsetsResponse {
+    DeleteShareGroupOffsetsResponse {
+        error_code: code.code(),
+        error_message: Some(code.message().into()),
+        ..DeleteShareGroupOffsetsResponse::default()
+    }
+}

@@ -1,0 +1,119 @@
+//! DeleteTopics (20), versions 1-6: by name, since v6 also by id (KIP-516).
+//!
+//! A topic is deleted when its record is committed. Each broker deletes its files when it has read that record. Errors
+//! of a topic: UNKNOWN_TOPIC_OR_PARTITION, UNKNOWN_TOPIC_ID, TOPIC_DELETION_DISABLED (`delete.topic.enable`),
+//! INVALID_REQUEST (named twice, or by name and id). An error for a topic that the caller may not see has the id and
+//! not the name.
+
+use std::collections::BTreeMap;
+
+use crate::api::context::Call;
+use crate::api::forward;
+use crate::api::permissions;
+use crate::error::ErrorCode;
+use crate::metadata::Image;
+use crate::types::Uuid;
+use crate::wire::messages::delete_topics::{
+    DeletableTopicResult, DeleteTopicsRequest, DeleteTopicsResponse,
+};
+
+/// The first version in which requests beyond a quota are refused (KIP-599). In earlier ones the client is throttled
+/// afterwards.
+const STRICT_SINCE: i16 = 5;
+
+pub(crate) async fn handle(call: Call, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
+    let mut request = request;
+    let mut denied = Vec::new();
+    let enabled = call.context.config.load().delete_topic_enable();
+    if enabled && !call.may_cluster(&permissions::DELETE_ANY_TOPIC) {
+        denied = take_denied(&call, &mut request);
+        if request.topic_names.is_empty() && request.topics.is_empty() {
+            return DeleteTopicsResponse { responses: denied, ..Default::default() };
+        }
+    }
+    let timeout_ms = Some(request.timeout_ms);
+    let mutations = call.mutations(STRICT_SINCE);
+    let asked = forward::ask_bounded(&call, request.clone(), timeout_ms, mutations.clone()).await;
+    let mut response = asked.unwrap_or_else(|code| refused(request, code));
+    call.charge_mutations(mutations.as_deref(), &mut response.throttle_time_ms);
+    response.responses.extend(denied);
+    response
+}
+
+/// Removes the topics that the caller may not delete, and returns their errors. Invalid entries stay, and are refused
+/// later.
+fn take_denied(call: &Call, request: &mut DeleteTopicsRequest) -> Vec<DeletableTopicResult> {
+    let image = call.context.image();
+    let mut times: BTreeMap<(Option<String>, Uuid), usize> = BTreeMap::new();
+    let by_name = request.topic_names.iter().map(|name| (Some(name.clone()), Uuid::ZERO));
+    let by_either = request.topics.iter().map(|topic| (topic.name.clone(), topic.topic_id));
+    for topic in by_name.chain(by_either) {
+        *times.entry(topic).or_default() += 1;
+    }
+    let once = |name: Option<&str>, id: Uuid| times.get(&(name.map(str::to_owned), id)) == Some(&1);
+    let mut denied = Vec::new();
+    request.topic_names.retain(|name| {
+        let error = if once(Some(name), Uuid::ZERO) { deny_name(call, &image, name) } else { None };
+        denied.extend(error.clone());
+        error.is_none()
+    });
+    request.topics.retain(|topic| {
+        let id = topic.topic_id;
+        let error = match topic.name.as_deref() {
+            Some(name) if id.is_zero() && once(Some(name), id) => deny_name(call, &image, name),
+            None if !id.is_zero() && once(None, id) => deny_id(call, &image, id),
+            _ => None,
+        };
+        denied.extend(error.clone());
+        error.is_none()
+    });
+    denied
+}
+
+/// The error for a topic that the caller named but may not delete. A topic that is missing in the image counts as
+/// unknown if the caller could see it: the controller may know it already, and would delete it for anybody.
+fn deny_name(call: &Call, image: &Image, name: &str) -> Option<DeletableTopicResult> {
+    let code = match may_delete(call, name) {
+        (true, true) => return None,
+        (true, false) if image.topics.by_name(name).is_none() => ErrorCode::UnknownTopicOrPartition,
+        _ => permissions::DELETE_TOPICS.error,
+    };
+    Some(denial(Some(name.to_owned()), Uuid::ZERO, code))
+}
+
+/// The same for a topic id. Permissions need a name.
+fn deny_id(call: &Call, image: &Image, id: Uuid) -> Option<DeletableTopicResult> {
+    let Some(name) = image.topics.name(id) else {
+        return Some(denial(None, id, ErrorCode::UnknownTopicId));
+    };
+    let (sees, deletes) = may_delete(call, name);
+    let name = sees.then(|| name.to_string());
+    (!deletes).then(|| denial(name, id, permissions::DELETE_TOPICS.error))
+}
+
+/// Whether the caller may see the topic, and whether it may delete it.
+fn may_delete(call: &Call, name: &str) -> (bool, bool) {
+    let sees = call.may(&permissions::DELETE_TOPICS_SEE, name);
+    let deletes = call.may(&permissions::DELETE_TOPICS, name);
+    (sees, deletes)
+}
+
+fn denial(name: Option<String>, topic_id: Uuid, code: ErrorCode) -> DeletableTopicResult {
+    DeletableTopicResult {
+        name,
+        topic_id,
+        error_code: code.code(),
+        error_message: Some(code.message().to_owned()),
+        ..Default::default()
+    }
+}
+
+fn refused(request: DeleteTopicsRequest, code: ErrorCode) -> DeleteTopicsResponse {
+    let result = |(name, topic_id)| denial(name, topic_id, code);
+    let by_name = request.topic_names.into_iter().map(|name| (Some(name), Uuid::ZERO));
+    let by_either = request.topics.into_iter().map(|topic| (topic.name, topic.topic_id));
+    DeleteTopicsResponse {
+        responses: by_name.chain(by_either).map(result).collect(),
+        ..Default::default()
+    }
+}

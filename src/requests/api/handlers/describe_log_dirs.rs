@@ -1,0 +1,160 @@
+//! DescribeLogDirs (35), versions 1–5: lists the replicas in each log directory. v4 volume sizes (KIP-827), v5 cordoned
+//! directories.
+//!
+//! A replica that is being moved is listed twice: in its current directory, and with `is_future_key` in the new one,
+//! with the number of missing records. KAFKA_STORAGE_ERROR: the directory is offline. A full directory has no
+//! usable bytes, whatever is left of its reserve.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use crate::api::context::Call;
+use crate::api::{permissions, troubles};
+use crate::client::troubles::attach;
+use crate::error::ErrorCode;
+use crate::log::log_dir::LogDir;
+use crate::log::manager::LogManager;
+use crate::partition::future_log::Move;
+use crate::partition::replica::Replica;
+use crate::types::PartitionId;
+use crate::wire::messages::describe_log_dirs::{
+    DescribableLogDirTopic, DescribeLogDirsPartition, DescribeLogDirsRequest,
+    DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
+};
+
+pub(crate) async fn handle(call: Call, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse {
+    if let Err(code) = call.check_cluster(&permissions::DESCRIBE_LOG_DIRS) {
+        return DescribeLogDirsResponse { error_code: code.code(), ..Default::default() };
+    }
+    let mut response = DescribeLogDirsResponse::default();
+    let Some(logs) = &call.context.logs else { return response };
+    let wanted = request.topics.as_deref().map(by_name);
+    let is_wanted = |replica: &Replica| is_wanted(replica, wanted.as_ref());
+    let replicas = call.context.partitions.all();
+    let (config, image) = (call.context.config.load_full(), call.context.image());
+    let can_cordon = image.features.metadata_version().is_cordoned_log_dirs_supported();
+    let own = config.log_dirs();
+    for (index, dir) in logs.dirs().iter().enumerate() {
+        if own.iter().all(|one| one != dir.path()) {
+            // The metadata log may have a directory of its own, which takes no partitions.
+            continue;
+        }
+        let here = replicas.iter().filter(|replica| replica.log_dir() == index);
+        let wanted: Vec<_> = here.filter(|replica| is_wanted(replica)).cloned().collect();
+        let mut coming = call.context.partitions.moves();
+        coming.retain(|one| one.to == index && is_wanted(&one.replica));
+        let mut result = describe(logs, dir, wanted, &coming).await;
+        result.is_cordoned = can_cordon && !dir.is_offline() && config.is_cordoned(dir.path());
+        response.results.push(result);
+    }
+    // Earlier versions have no tagged fields.
+    if call.version >= 2 {
+        attach(&mut response.unknown_tags, &troubles::beside_log_dirs(&call.context));
+    }
+    response
+}
+
+/// The requested partitions.
+type Wanted<'a> = HashMap<&'a str, HashSet<PartitionId>>;
+
+fn by_name(topics: &[DescribableLogDirTopic]) -> Wanted<'_> {
+    let mut wanted = Wanted::new();
+    for topic in topics {
+        wanted.entry(&topic.topic).or_default().extend(&topic.partitions);
+    }
+    wanted
+}
+
+fn is_wanted(replica: &Replica, topics: Option<&Wanted<'_>>) -> bool {
+    let Some(topics) = topics else { return true };
+    let partitions = topics.get(replica.name.topic.as_str());
+    partitions.is_some_and(|partitions| partitions.contains(&replica.name.partition))
+}
+
+async fn describe(
+    logs: &Arc<LogManager>,
+    dir: &LogDir,
+    replicas: Vec<Arc<Replica>>,
+    coming: &[Arc<Move>],
+) -> DescribeLogDirsResult {
+    let log_dir = plain(dir.path());
+    if dir.is_offline() {
+        return DescribeLogDirsResult {
+            error_code: ErrorCode::KafkaStorageError.code(),
+            log_dir,
+            ..Default::default()
+        };
+    }
+    let mut topics: BTreeMap<String, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
+    for (replica, size) in sizes(logs, replicas).await {
+        topics.entry(replica.name.topic.clone()).or_default().push(DescribeLogDirsPartition {
+            partition_index: replica.name.partition,
+            partition_size: i64::try_from(size).unwrap_or(i64::MAX),
+            ..Default::default()
+        });
+    }
+    for moving in coming {
+        let replica = &moving.replica;
+        let Ok(view) = replica.view().await else { continue };
+        topics.entry(replica.name.topic.clone()).or_default().push(DescribeLogDirsPartition {
+            partition_index: replica.name.partition,
+            partition_size: i64::try_from(moving.view().size()).unwrap_or(i64::MAX),
+            offset_lag: moving.lag(&view),
+            is_future_key: true,
+            ..Default::default()
+        });
+    }
+    let topic = |(name, mut partitions): (String, Vec<DescribeLogDirsPartition>)| {
+        partitions.sort_unstable_by_key(|partition| partition.partition_index);
+        DescribeLogDirsTopic { name, partitions, ..Default::default() }
+    };
+    let (total_bytes, free_bytes) = volume(dir);
+    let usable_bytes = if dir.room().look_whether_full() { 0 } else { free_bytes };
+    let topics = topics.into_iter().map(topic).collect();
+    DescribeLogDirsResult { log_dir, topics, total_bytes, usable_bytes, ..Default::default() }
+}
+
+/// The replicas' sizes in bytes, without those whose log cannot be read. A log that is not open stays so: the sizes of
+/// its files are read one partition after the other, on another thread.
+async fn sizes(logs: &Arc<LogManager>, replicas: Vec<Arc<Replica>>) -> Vec<(Arc<Replica>, u64)> {
+    let logs = logs.clone();
+    let looking = crate::blocking::spawn_blocking(move || {
+        let size = |replica: &Replica| match replica.open_view() {
+            Some(view) => Some(view.size()),
+            None if replica.is_offline() => None,
+            None => logs.size_at_rest(replica.log_dir(), &replica.name).ok(),
+        };
+        let sized = replicas.into_iter().map(|replica| (size(&replica), replica));
+        sized.filter_map(|(size, replica)| Some((replica, size?))).collect()
+    });
+    looking.await.unwrap_or_default()
+}
+
+/// The size and the free space of the volume; −1 if they are not known.
+fn volume(dir: &LogDir) -> (i64, i64) {
+    let bytes =
+        |blocks: u64, size: u64| i64::try_from(blocks.saturating_mul(size)).unwrap_or(i64::MAX);
+    match rustix::fs::statvfs(dir.path()) {
+        Ok(volume) => {
+            (bytes(volume.f_blocks, volume.f_frsize), bytes(volume.f_bavail, volume.f_frsize))
+        }
+        Err(_) => (-1, -1),
+    }
+}
+
+/// The path without needless slashes, as Java gives it. Tools compare it with the paths that they are told.
+fn plain(path: &Path) -> String {
+    path.components().collect::<PathBuf>().display().to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn paths_are_reported_without_extra_slashes() {
+        let told = ["/data/one", "/data//one/"].map(|path| plain(Path::new(path)));
+        assert_eq!(told, ["/data/one"; 2]);
+    }
+}

@@ -1,0 +1,127 @@
+//! DescribeQuorum (55), versions 0-2: the leader, voters and observers of the metadata log, with their offsets.
+//!
+//! v1 adds the times of the last fetch and of catching up (KIP-836), v2 directories, listeners and messages (KIP-853).
+//!
+//! Only the leader knows the offsets of the others: a broker forwards the request to it, and another controller answers
+//! NOT_LEADER_OR_FOLLOWER, after which the client asks the next. UNKNOWN_TOPIC_OR_PARTITION: any other partition.
+
+use crate::api::context::{Call, ListenerKind};
+use crate::api::{forward, permissions, troubles};
+use crate::client::troubles::attach;
+use crate::controller::handle::ControllerHandle;
+use crate::error::ErrorCode;
+use crate::raft::handle::Description;
+use crate::raft::machine::leader::Progress;
+use crate::raft::voters::ReplicaKey;
+use crate::types::{METADATA_TOPIC, NONE};
+use crate::wire::messages::describe_quorum::{
+    DescribeQuorumRequest, DescribeQuorumResponse, Listener, Node, PartitionDataResponse,
+    ReplicaState, TopicDataResponse,
+};
+
+/// The longest wait for a leader.
+const TIMEOUT_MS: i32 = 30_000;
+
+pub(crate) async fn handle(call: Call, request: DescribeQuorumRequest) -> DescribeQuorumResponse {
+    if let Err(code) = call.check_cluster(&permissions::DESCRIBE_QUORUM) {
+        return refused(code);
+    }
+    if !is_metadata_log(&request) {
+        return refuse_each(&request, ErrorCode::UnknownTopicOrPartition);
+    }
+    let local = async |_: &ControllerHandle| match call.context.quorum.describe().await {
+        Ok(description) => Ok(describe(&description, &call)),
+        // The quorum has just elected another leader.
+        Err(ErrorCode::NotLeaderOrFollower) if call.session.kind == ListenerKind::Broker => {
+            Err(ErrorCode::NotController)
+        }
+        Err(ErrorCode::NotLeaderOrFollower) => {
+            Ok(refuse_each(&request, ErrorCode::NotLeaderOrFollower))
+        }
+        Err(code) => Err(code),
+    };
+    forward::by_controller(&call, &request, TIMEOUT_MS, local).await.unwrap_or_else(refused)
+}
+
+fn refused(code: ErrorCode) -> DescribeQuorumResponse {
+    DescribeQuorumResponse {
+        error_code: code.code(),
+        error_message: Some(code.message().to_owned()),
+        ..Default::default()
+    }
+}
+
+fn is_metadata_log(request: &DescribeQuorumRequest) -> bool {
+    let [topic] = &request.topics[..] else { return false };
+    let [partition] = &topic.partitions[..] else { return false };
+    topic.topic_name == METADATA_TOPIC && partition.partition_index == 0
+}
+
+fn refuse_each(request: &DescribeQuorumRequest, code: ErrorCode) -> DescribeQuorumResponse {
+    let topics = request.topics.iter().map(|topic| TopicDataResponse {
+        topic_name: topic.topic_name.clone(),
+        partitions: topic
+            .partitions
+            .iter()
+            .map(|partition| PartitionDataResponse {
+                partition_index: partition.partition_index,
+                error_code: code.code(),
+                error_message: Some(code.message().to_owned()),
+                ..Default::default()
+            })
+            .collect(),
+        ..Default::default()
+    });
+    DescribeQuorumResponse { topics: topics.collect(), ..Default::default() }
+}
+
+fn state(&(key, progress): &(ReplicaKey, Progress), version: i16) -> ReplicaState {
+    ReplicaState {
+        replica_id: key.id,
+        replica_directory_id: if version >= 2 { key.directory_id } else { Default::default() },
+        log_end_offset: progress.end,
+        last_fetch_timestamp: progress.last_fetch_ms,
+        last_caught_up_timestamp: progress.last_caught_up_ms,
+        ..Default::default()
+    }
+}
+
+fn describe(description: &Description, call: &Call) -> DescribeQuorumResponse {
+    let version = call.version;
+    let states = |of: &[(ReplicaKey, Progress)]| of.iter().map(|one| state(one, version)).collect();
+    let mut partition = PartitionDataResponse {
+        leader_id: description.leader.leader_id.unwrap_or(NONE),
+        leader_epoch: description.leader.epoch,
+        high_watermark: description.high_watermark,
+        current_voters: states(&description.replicas.voters),
+        observers: states(&description.replicas.observers),
+        ..Default::default()
+    };
+    // Tools ask a broker for its own.
+    if !call.context.config.load().is_broker() {
+        attach(&mut partition.unknown_tags, &troubles::all(&call.context));
+    }
+    let listeners = |voter: &crate::raft::voters::Voter| {
+        let listener = |endpoint: &crate::raft::voters::Endpoint| Listener {
+            name: endpoint.name.clone(),
+            host: endpoint.host.clone(),
+            port: endpoint.port,
+            ..Default::default()
+        };
+        voter.endpoints.iter().map(listener).collect()
+    };
+    let nodes = description.voters.iter().map(|voter| Node {
+        node_id: voter.key.id,
+        listeners: listeners(voter),
+        ..Default::default()
+    });
+    DescribeQuorumResponse {
+        topics: vec![TopicDataResponse {
+            topic_name: METADATA_TOPIC.to_owned(),
+            partitions: vec![partition],
+            ..Default::default()
+        }],
+        nodes: if version >= 2 { nodes.collect() } else { Vec::new() },
+        ..Default::default()
+    }
+}

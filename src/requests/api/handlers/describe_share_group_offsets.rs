@@ -1,0 +1,211 @@
+//! DescribeShareGroupOffsets (90), versions 0-1: where share groups begin to read, and how much is left (KIP-932).
+//!
+//! v1 adds the lag (KIP-1226). A request without topics gets all of the group. A partition without state has the start
+//! offset −1, and so has one whose state cannot be read.
+
+use std::collections::BTreeMap;
+
+use super::share_group_heartbeat::ask;
+use crate::api::context::Call;
+use crate::api::latest_offsets::latest_offsets;
+use crate::api::permissions;
+use crate::error::ErrorCode;
+use crate::group::share::request::{ShareReply, ShareRequest};
+use crate::types::{Offset, PartitionId, TopicId, TopicIdPartition};
+use crate::wire::messages::describe_share_group_offsets::{
+    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestGroup,
+    DescribeShareGroupOffsetsRequestTopic, DescribeShareGroupOffsetsResponse,
+    DescribeShareGroupOffsetsResponseGroup, DescribeShareGroupOffsetsResponsePartition,
+    DescribeShareGroupOffsetsResponseTopic,
+};
+use crate::wire::messages::read_share_group_state_summary::{
+    PartitionData, PartitionResult, ReadShareGroupStateSummaryRequest,
+    ReadShareGroupStateSummaryResponse, ReadStateSummaryData,
+};
+
+/// The start offset of a partition without state, and its lag.
+const NONE: Offset = -1;
+
+pub(crate) async fn handle(
+    call: Call,
+    request: DescribeShareGroupOffsetsRequest,
+) -> DescribeShareGroupOffsetsResponse {
+    let mut response = DescribeShareGroupOffsetsResponse::default();
+    for group in request.groups {
+        let mut described = DescribeShareGroupOffsetsResponseGroup {
+            group_id: group.group_id.clone(),
+            ..DescribeShareGroupOffsetsResponseGroup::default()
+        };
+        match describe(&call, group).await {
+            Ok(topics) => described.topics = topics,
+            Err(code) => described.error_code = code.code(),
+        }
+        response.groups.push(described);
+    }
+    response
+}
+
+async fn describe(
+    call: &Call,
+    group: DescribeShareGroupOffsetsRequestGroup,
+) -> Result<Vec<DescribeShareGroupOffsetsResponseTopic>, ErrorCode> {
+    if !call.serves_share_groups() {
+        return Err(ErrorCode::UnsupportedVersion);
+    }
+    call.check(&permissions::DESCRIBE_SHARE_OFFSETS, &group.group_id)?;
+    let image = call.context.image();
+    let mut wanted: BTreeMap<TopicId, Vec<PartitionId>> = BTreeMap::new();
+    let mut others = Vec::new();
+    match &group.topics {
+        None => {
+            let asked = ShareRequest::Partitions { group_id: group.group_id.clone() };
+            let ShareReply::Partitions(all) = ask(&call.context, &group.group_id, asked).await?
+            else {
+                return Err(ErrorCode::UnknownServerError);
+            };
+            for (topic, partitions) in all {
+                let name = image.topics.name(topic);
+                let permission = &permissions::DESCRIBE_SHARE_OFFSETS_TOPIC;
+                if name.is_some_and(|name| call.may(permission, name)) {
+                    wanted.insert(topic, partitions.into_iter().collect());
+                }
+            }
+        }
+        Some(topics) => {
+            for topic in topics {
+                let name = &topic.topic_name;
+                match call.check(&permissions::DESCRIBE_SHARE_OFFSETS_TOPIC, name) {
+                    Err(code) => others.push(without_state(topic, code)),
+                    Ok(()) => match image.topics.id(name) {
+                        Some(id) => wanted.entry(id).or_default().extend(&topic.partitions),
+                        None => others.push(without_state(topic, ErrorCode::None)),
+                    },
+                }
+            }
+        }
+    }
+    if wanted.is_empty() {
+        return Ok(others);
+    }
+    let summary = call.context.share_persister.summary(ask_for(&group.group_id, &wanted)).await;
+    let mut topics = answer(call, summary).await;
+    topics.extend(others);
+    Ok(topics)
+}
+
+fn ask_for(
+    group_id: &str,
+    wanted: &BTreeMap<TopicId, Vec<PartitionId>>,
+) -> ReadShareGroupStateSummaryRequest {
+    let partition = |partition: &PartitionId| PartitionData {
+        partition: *partition,
+        leader_epoch: -1,
+        ..PartitionData::default()
+    };
+    let topic = |(topic_id, partitions): (&TopicId, &Vec<PartitionId>)| ReadStateSummaryData {
+        topic_id: *topic_id,
+        partitions: partitions.iter().map(partition).collect(),
+        ..ReadStateSummaryData::default()
+    };
+    ReadShareGroupStateSummaryRequest {
+        group_id: group_id.into(),
+        topics: wanted.iter().map(topic).collect(),
+        ..ReadShareGroupStateSummaryRequest::default()
+    }
+}
+
+/// Whether the partition's lag can be computed.
+fn has_lag(partition: &PartitionResult) -> bool {
+    partition.error_code == 0
+        && partition.start_offset != NONE
+        && partition.delivery_complete_count != -1
+}
+
+async fn answer(
+    call: &Call,
+    summary: ReadShareGroupStateSummaryResponse,
+) -> Vec<DescribeShareGroupOffsetsResponseTopic> {
+    let mut with_lag = Vec::new();
+    for topic in &summary.results {
+        let partitions = topic.partitions.iter().filter(|partition| has_lag(partition));
+        with_lag.extend(partitions.map(|partition| TopicIdPartition {
+            topic_id: topic.topic_id,
+            partition: partition.partition,
+        }));
+    }
+    let latest = latest_offsets(call, &with_lag).await;
+    let image = call.context.image();
+    let mut topics = Vec::with_capacity(summary.results.len());
+    for topic in summary.results {
+        let partition = |partition: PartitionResult| {
+            let id = TopicIdPartition { topic_id: topic.topic_id, partition: partition.partition };
+            described(&partition, latest.get(&id).copied())
+        };
+        let name = image.topics.name(topic.topic_id);
+        topics.push(DescribeShareGroupOffsetsResponseTopic {
+            topic_name: name.map(|name| (**name).into()).unwrap_or_default(),
+            topic_id: topic.topic_id,
+            partitions: topic.partitions.into_iter().map(partition).collect(),
+            ..DescribeShareGroupOffsetsResponseTopic::default()
+        });
+    }
+    topics
+}
+
+fn described(
+    partition: &PartitionResult,
+    latest: Option<Result<Offset, ErrorCode>>,
+) -> DescribeShareGroupOffsetsResponsePartition {
+    let described = DescribeShareGroupOffsetsResponsePartition {
+        partition_index: partition.partition,
+        ..DescribeShareGroupOffsetsResponsePartition::default()
+    };
+    let is_read = partition.error_code == 0;
+    let (start_offset, leader_epoch) =
+        if is_read { (partition.start_offset, partition.leader_epoch) } else { (NONE, 0) };
+    match latest.filter(|_| has_lag(partition)) {
+        None => {
+            let lag = NONE;
+            DescribeShareGroupOffsetsResponsePartition {
+                start_offset,
+                leader_epoch,
+                lag,
+                ..described
+            }
+        }
+        Some(Ok(latest)) => {
+            // Whoever sets a start offset may choose any number.
+            let complete = Offset::from(partition.delivery_complete_count);
+            let lag = latest.saturating_sub(start_offset).saturating_sub(complete);
+            DescribeShareGroupOffsetsResponsePartition {
+                start_offset,
+                leader_epoch,
+                lag,
+                ..described
+            }
+        }
+        Some(Err(code)) => DescribeShareGroupOffsetsResponsePartition {
+            error_code: code.code(),
+            error_message: Some(code.message().into()),
+            ..described
+        },
+    }
+}
+
+fn without_state(
+    topic: &DescribeShareGroupOffsetsRequestTopic,
+    code: ErrorCode,
+) -> DescribeShareGroupOffsetsResponseTopic {
+    let partition = |partition_index: &PartitionId| DescribeShareGroupOffsetsResponsePartition {
+        partition_index: *partition_index,
+        start_offset: NONE,
+        error_code: code.code(),
+        error_message: (code != ErrorCode::None).then(|| code.message().into()),
+        ..DescribeShareGroupOffsetsResponsePartition::default()
+    };
+    DescribeShareGroupOffsetsResponseTopic {
+        topic_name: topic.topic_name.clone(),
+        partitions: topic.partitions.iter().map(partition).collect(),
+        ..DescribeShareGroupOffsetsResponseTopic::default()
+    }
+}

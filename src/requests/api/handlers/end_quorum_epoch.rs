@@ -1,0 +1,44 @@
+//! EndQuorumEpoch (54), versions 0-1: a controller announces that it no longer leads the quorum (KIP-595).
+//!
+//! v1 names candidates with their directories (KIP-853). Only on controller listeners.
+//!
+//! So no voter has to wait until its fetches run out of time: the first of the preferred successors stands at once, the
+//! others a little later. Errors: as for BeginQuorumEpoch.
+
+use crate::api::context::Call;
+use crate::api::permissions;
+use crate::api::quorum::{Verdict, check_cluster, check_sender, elect, only, verdict_response};
+use crate::error::ErrorCode;
+use crate::raft::machine::step::ElectionRequest;
+use crate::raft::voters::ReplicaKey;
+use crate::types::Uuid;
+use crate::wire::messages::end_quorum_epoch::{
+    EndQuorumEpochRequest, EndQuorumEpochResponse, PartitionData,
+};
+
+pub(crate) async fn handle(call: Call, request: EndQuorumEpochRequest) -> EndQuorumEpochResponse {
+    match asked(&call, &request) {
+        Ok(request) => {
+            verdict_response!(end_quorum_epoch::EndQuorumEpochResponse, elect(&call, request).await)
+        }
+        Err(error) => EndQuorumEpochResponse { error_code: error.code(), ..Default::default() },
+    }
+}
+
+fn asked(call: &Call, request: &EndQuorumEpochRequest) -> Result<ElectionRequest, ErrorCode> {
+    check_sender(call, &permissions::END_QUORUM_EPOCH)?;
+    check_cluster(&call.context, request.cluster_id.as_deref())?;
+    let topics =
+        request.topics.iter().map(|topic| (topic.topic_name.as_str(), &topic.partitions[..]));
+    let partition: &PartitionData = only(topics, |partition| partition.partition_index)?;
+    let candidates = partition.preferred_candidates.iter();
+    let mut successors: Vec<_> = candidates
+        .map(|one| ReplicaKey::new(one.candidate_id, one.candidate_directory_id))
+        .collect();
+    if call.version == 0 {
+        let ids = partition.preferred_successors.iter();
+        successors = ids.map(|id| ReplicaKey::new(*id, Uuid::ZERO)).collect();
+    }
+    let (leader_id, epoch) = (partition.leader_id, partition.leader_epoch);
+    Ok(ElectionRequest::EndEpoch { leader_id, epoch, successors })
+}

@@ -1,0 +1,242 @@
+//! Fetch (1), versions 4–18.
+//!
+//! Records are read through the partitions' views, without a message to their actors. If there are fewer than
+//! `min_bytes`, the request waits until the views grow or `max_wait_ms` is over. Records are not copied: the response
+//! is a head and pieces of files. v7 sessions (KIP-227); v12 diverging epochs (KIP-595) and leader hints; v13 topic ids
+//! (KIP-516); v16 endpoints.
+//!
+//! The steps of a fetch:
+//!
+//! 1. `FetchSessions::begin` determines the partitions to read, from the session or from the request alone.
+//! 2. A client over its quota gets a response without partitions, and `throttle_time_ms`.
+//! 3. [`fetch_read::gather`] reads until there are `min_bytes`, or an error, or a reader whose log has diverged: those
+//!    are reported at once.
+//! 4. The bytes are charged to the client's quota.
+//! 5. `FetchSessions::finish` selects the partitions of the response: with a session only those that have changed.
+//! 6. [`fetch_answer::build`] encodes the response.
+//!
+//! Errors of the whole request: UNKNOWN_SERVER_ERROR for an isolation level that does not exist, and those of sessions:
+//! FETCH_SESSION_ID_NOT_FOUND, INVALID_FETCH_SESSION_EPOCH and FETCH_SESSION_TOPIC_ID_ERROR, upon which a client begins
+//! a new session. Errors of a partition: UNKNOWN_TOPIC_ID, UNKNOWN_TOPIC_OR_PARTITION, TOPIC_AUTHORIZATION_FAILED,
+//! NOT_LEADER_OR_FOLLOWER and FENCED_LEADER_EPOCH (both with the current leader), UNKNOWN_LEADER_EPOCH,
+//! OFFSET_OUT_OF_RANGE (the client resets, as `auto.offset.reset` says), and KAFKA_STORAGE_ERROR.
+//!
+//! A fetch with a replica id is a follower's (`fetch_follower`). Consumers may read from followers, and leaders send
+//! them to a replica in their rack (`fetch_nearby`).
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::fetch_answer;
+use super::fetch_follower::Follower;
+use super::fetch_nearby;
+use super::fetch_read::{self, Limits, Read};
+use crate::api::answer::{Answer, Pending};
+use crate::api::context::Call;
+use crate::api::fetch_session::{Plan, SessionRequest, TopicRef, Wanted};
+use crate::api::table::decode;
+use crate::api::{Refusal, frame, isolation};
+use crate::config::Config;
+use crate::error::ErrorCode;
+use crate::quota::Kind;
+use crate::types::{Millis, NONE, Offset};
+use crate::wire::codec::Reader;
+use crate::wire::messages::fetch::{
+    FetchPartition, FetchRequest, FetchResponse, FetchTopic, FetchableTopicResponse, PartitionData,
+};
+
+/// The high watermark of a partition that was not read.
+const NO_OFFSET: Offset = -1;
+
+/// Starts a fetch request.
+pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
+    let request: FetchRequest = decode(&call, reader)?;
+    if let Err(code) = isolation::is_read_committed(request.isolation_level) {
+        let answer = refuse_all(&call, &request, code);
+        return Ok(Box::pin(async move { answer }));
+    }
+    let (session, limits) = (session_request(&call, &request), limits(&call, &request));
+    let (wanted, forgotten) = (wanted(&call, &request), forgotten(&call, &request));
+    call.session.by_follower.store(session.from_follower, Ordering::Relaxed);
+    // The request may wait for long, and its frame would stay in memory as long (`api::is_long_poll`).
+    drop(request);
+    Ok(Box::pin(async move {
+        let now = call.context.clock.monotonic();
+        // The session's epoch changes before anything is read, so that a repeated request is detected.
+        let (sessions, connection) = (&call.context.fetch_sessions, &call.session.alive);
+        let begun = sessions.lock().begin(session, wanted, &forgotten, connection, now);
+        drop(forgotten);
+        match begun {
+            Ok(plan) => serve(&call, limits, session, plan).await,
+            Err(code) => refuse(&call, code),
+        }
+    }))
+}
+
+async fn serve(call: &Call, limits: Limits, session: SessionRequest, plan: Plan) -> Answer {
+    if limits.follower.is_none()
+        && let Some(throttle_ms) = owed(call)
+    {
+        return nothing_yet(call, &plan, throttle_ms);
+    }
+    let reads = fetch_read::gather(call, &plan.wanted, &limits).await;
+    if limits.follower.is_none() {
+        charge(call, reads.iter().map(Read::bytes).sum());
+    }
+    let replication = limits.follower.is_some().then_some(&call.context.metrics.replication);
+    reads.iter().for_each(|read| read.count(replication));
+    let outcomes: Vec<_> = reads.iter().map(Read::outcome).collect();
+    let now = call.context.clock.monotonic();
+    let (session_id, included) =
+        call.context.fetch_sessions.lock().finish(&plan, session, &outcomes, now);
+    fetch_answer::build(call, session_id, &plan.wanted, reads, &included)
+}
+
+/// The throttle time of a client that is over its quota because of earlier fetches. It gets no records until then.
+pub(in crate::api) fn owed(call: &Call) -> Option<Millis> {
+    let (quotas, now) = (&call.context.quotas, call.context.clock.monotonic());
+    let kinds = [Kind::Fetch, Kind::Request];
+    let owed = kinds.map(|kind| (kind, quotas.owed(kind, call.quota_client(), now)));
+    let (kind, throttle_ms) = owed.into_iter().max_by_key(|(_, throttle_ms)| *throttle_ms)?;
+    call.mute(kind, throttle_ms);
+    (throttle_ms > 0).then_some(throttle_ms)
+}
+
+/// Charges the bytes and the thread time to the client's quotas. The client is throttled at its next fetch.
+pub(in crate::api) fn charge(call: &Call, bytes: usize) {
+    let (quotas, now) = (&call.context.quotas, call.context.clock.monotonic());
+    if quotas.enabled(Kind::Fetch) {
+        quotas.record(Kind::Fetch, call.quota_client(), bytes as f64, now);
+    }
+    if let Some(meter) = &call.meter {
+        quotas.record(Kind::Request, call.quota_client(), meter.percent(), now);
+    }
+}
+
+/// The response for a throttled client: no partitions, and an unchanged session.
+fn nothing_yet(call: &Call, plan: &Plan, throttle_ms: Millis) -> Answer {
+    let response = FetchResponse {
+        throttle_time_ms: i32::try_from(throttle_ms).unwrap_or(i32::MAX),
+        session_id: plan.session_id(),
+        ..Default::default()
+    };
+    frame::<FetchRequest>(call.head(), &response)
+}
+
+fn refuse(call: &Call, code: ErrorCode) -> Answer {
+    let response = FetchResponse { error_code: code.code(), ..Default::default() };
+    frame::<FetchRequest>(call.head(), &response)
+}
+
+/// The response to an invalid request. Before version 13 clients look for the error at each partition.
+fn refuse_all(call: &Call, request: &FetchRequest, code: ErrorCode) -> Answer {
+    let partition = |asked: &FetchPartition| PartitionData {
+        partition_index: asked.partition,
+        error_code: code.code(),
+        high_watermark: NO_OFFSET,
+        records: Some(Bytes::new()),
+        ..Default::default()
+    };
+    let topic = |asked: &FetchTopic| FetchableTopicResponse {
+        topic: asked.topic.clone(),
+        partitions: asked.partitions.iter().map(partition).collect(),
+        ..Default::default()
+    };
+    let topics = if call.version < 13 { request.topics.as_slice() } else { &[] };
+    let response = FetchResponse {
+        error_code: code.code(),
+        session_id: if call.version >= 7 { request.session_id } else { 0 },
+        responses: topics.iter().map(topic).collect(),
+        ..Default::default()
+    };
+    frame::<FetchRequest>(call.head(), &response)
+}
+
+fn session_request(call: &Call, request: &FetchRequest) -> SessionRequest {
+    let (id, epoch) =
+        if call.version >= 7 { (request.session_id, request.session_epoch) } else { (0, -1) };
+    SessionRequest {
+        id,
+        epoch,
+        uses_ids: call.version >= 13,
+        from_follower: follower(call, request).is_some(),
+    }
+}
+
+/// The follower that fetches; none for consumers.
+fn follower(call: &Call, request: &FetchRequest) -> Option<Follower> {
+    let state = &request.replica_state;
+    let (id, broker_epoch) = match call.version {
+        15.. => (state.replica_id, state.replica_epoch),
+        _ => (request.replica_id, NONE.into()),
+    };
+    let session = (request.session_id, request.session_epoch);
+    (id >= 0).then(|| Follower::new(call, id, broker_epoch, session))
+}
+
+fn limits(call: &Call, request: &FetchRequest) -> Limits {
+    let follower = follower(call, request);
+    let config = call.context.config.load();
+    // One response never exceeds the bytes of one quota window, or the client would be muted for minutes.
+    let mut max_bytes = usize::try_from(request.max_bytes)
+        .unwrap_or(0)
+        .min(usize::try_from(config.fetch_max_bytes()).unwrap_or(0));
+    if follower.is_none()
+        && let Some(burst) = call.context.quotas.burst(Kind::Fetch, call.quota_client())
+    {
+        max_bytes = max_bytes.min(burst as usize);
+    }
+    Limits {
+        max_bytes,
+        min_bytes: usize::try_from(request.min_bytes).unwrap_or(0).min(max_bytes),
+        max_wait: max_wait(request.max_wait_ms, &config),
+        read_committed: request.isolation_level == 1,
+        from_any_replica: follower.is_none() && call.version >= 11,
+        rack: fetch_nearby::rack(call, request).filter(|_| follower.is_none()),
+        follower,
+    }
+}
+
+/// A client that disappears while its fetch waits is noticed only afterwards. So a fetch waits no longer than an idle
+/// connection may stay open.
+pub(in crate::api) fn max_wait(asked_ms: i32, config: &Config) -> Duration {
+    let asked_ms = u64::try_from(asked_ms).unwrap_or(0);
+    let idle_ms = u64::try_from(config.connections_max_idle_ms()).unwrap_or(u64::MAX);
+    Duration::from_millis(asked_ms.min(idle_ms))
+}
+
+fn wanted(call: &Call, request: &FetchRequest) -> Vec<Wanted> {
+    let mut wanted = Vec::new();
+    for topic in &request.topics {
+        let reference = topic_ref(call, &topic.topic_id, &topic.topic);
+        wanted.extend(topic.partitions.iter().map(|partition| Wanted {
+            topic: reference.clone(),
+            partition: partition.partition,
+            fetch_offset: partition.fetch_offset,
+            max_bytes: partition.partition_max_bytes,
+            leader_epoch: if call.version >= 9 { partition.current_leader_epoch } else { NONE },
+            last_fetched_epoch: if call.version >= 12 {
+                partition.last_fetched_epoch
+            } else {
+                NONE
+            },
+            log_start_offset: partition.log_start_offset,
+        }));
+    }
+    wanted
+}
+
+fn forgotten(call: &Call, request: &FetchRequest) -> Vec<(TopicRef, i32)> {
+    let mut forgotten = Vec::new();
+    for topic in &request.forgotten_topics_data {
+        let reference = topic_ref(call, &topic.topic_id, &topic.topic);
+        forgotten.extend(topic.partitions.iter().map(|partition| (reference.clone(), *partition)));
+    }
+    forgotten
+}
+
+fn topic_ref(call: &Call, id: &crate::types::Uuid, name: &str) -> TopicRef {
+    if call.version >= 13 { TopicRef::Id(*id) } else { TopicRef::Name(name.into()) }
+}

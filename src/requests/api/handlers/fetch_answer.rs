@@ -1,0 +1,328 @@
+//! Encodes the fetch response by hand, so that records are sent from their files without a copy.
+//!
+//! The fields around the records use the generated codec. Only the lengths that span several pieces are written here.
+//!
+//! ```text
+//! head   length │ header │ throttle time │ error │ session │ topics… │ partition … length of records │
+//! tail   ├ a piece of a file: records      (sendfile)
+//!        ├ bytes: tags, the next partition … length of records
+//!        ├ a piece of a file
+//!        └ bytes: the last tags
+//! ```
+//!
+//! `throttle_time_ms` is always 0: throttled clients get `nothing_yet` instead. After the frame's length is written,
+//! exactly so many bytes must follow. A file that has become shorter ends the connection (see `net::output`).
+
+use bytes::Bytes;
+
+use super::fetch_read::Read;
+use crate::api::answer::{Answer, Outgoing};
+use crate::api::context::{Call, Head};
+use crate::api::fetch_session::{TopicRef, Wanted};
+use crate::api::rope::Rope;
+use crate::error::ErrorCode;
+use crate::types::{NONE, NodeId};
+use crate::wire::codec::{EncodeError, Wire};
+use crate::wire::messages::fetch::{FetchRequest, LeaderIdAndEpoch, NodeEndpoint, PartitionData};
+
+/// Encodes the partitions that are marked in `included`.
+pub(in crate::api) fn build(
+    call: &Call,
+    session_id: i32,
+    wanted: &[Wanted],
+    reads: Vec<Read>,
+    included: &[bool],
+) -> Answer {
+    let mut shown: Vec<(&Wanted, Read)> = wanted
+        .iter()
+        .zip(reads)
+        .zip(included)
+        .filter(|(_, included)| **included)
+        .map(|(shown, _)| shown)
+        .collect();
+    let nodes = if call.version >= 16 { tell_leaders(call, &mut shown) } else { Vec::new() };
+    match encode(call.head(), session_id, shown, nodes) {
+        Ok(outgoing) => Answer::Frame(outgoing),
+        Err(error) => {
+            tracing::error!(version = call.version, %error, "fetch response cannot be encoded");
+            Answer::Close
+        }
+    }
+}
+
+/// Completes the current leaders of the partitions that other nodes lead, and returns where those nodes are (KIP-951).
+fn tell_leaders(call: &Call, shown: &mut [(&Wanted, Read)]) -> Vec<NodeEndpoint> {
+    let image = call.context.image.load();
+    let mut leaders: Vec<NodeId> = Vec::new();
+    for (wanted, read) in shown {
+        let Some(leader) = read.leader() else { continue };
+        // This node has no replica of the partition, so only the metadata says who leads it.
+        if leader.leader_epoch == NONE
+            && let TopicRef::Id(topic_id) = wanted.topic
+            && let Some(partition) = image.topics.partition_by_id(topic_id, wanted.partition)
+        {
+            (leader.leader_id, leader.leader_epoch) = (partition.leader, partition.leader_epoch);
+        }
+        if leader.leader_id >= 0 && !leaders.contains(&leader.leader_id) {
+            leaders.push(leader.leader_id);
+        }
+    }
+    let endpoint = |node_id| {
+        let (host, port, rack) = call.way_to(&image, node_id)?;
+        Some(NodeEndpoint { node_id, host, port, rack, ..Default::default() })
+    };
+    leaders.into_iter().filter_map(endpoint).collect()
+}
+
+fn encode(
+    head: Head,
+    session_id: i32,
+    mut shown: Vec<(&Wanted, Read)>,
+    nodes: Vec<NodeEndpoint>,
+) -> Result<Outgoing, EncodeError> {
+    let version = head.version;
+    let mut rope = Rope::begin::<FetchRequest>(head)?;
+    rope.writer.i32(0); // throttle time
+    if version >= 7 {
+        rope.writer.i16(0);
+        rope.writer.i32(session_id);
+    }
+    // Partitions of the same topic in a row share its header.
+    let mut topics = 0;
+    for (place, (wanted, _)) in shown.iter().enumerate() {
+        if place == 0 || shown[place - 1].0.topic != wanted.topic {
+            topics += 1;
+        }
+    }
+    rope.count(topics);
+    let mut rest = shown.drain(..).peekable();
+    while let Some((wanted, read)) = rest.next() {
+        let mut group = vec![read];
+        while let Some((_, read)) = rest.next_if(|(next, _)| next.topic == wanted.topic) {
+            group.push(read);
+        }
+        topic(&mut rope, &wanted.topic)?;
+        rope.count(group.len());
+        for read in group {
+            partition(&mut rope, read)?;
+        }
+        rope.no_tags();
+    }
+    if nodes.is_empty() {
+        rope.no_tags();
+    } else {
+        rope.writer.tag_count(1)?;
+        rope.writer.tagged(0, |writer| nodes.write(writer, version))?;
+    }
+    Ok(rope.finish())
+}
+
+fn topic(rope: &mut Rope, topic: &TopicRef) -> Result<(), EncodeError> {
+    let version = rope.version;
+    match topic {
+        TopicRef::Id(id) => rope.writer.put(id.as_bytes()),
+        TopicRef::Name(name) => name.write(&mut rope.writer, version)?,
+    }
+    Ok(())
+}
+
+/// Encodes a partition with empty records, then replaces those by the real length and the records. They are at the end,
+/// or before the number of tagged fields, which is 0 for any partition with records.
+fn partition(rope: &mut Rope, read: Read) -> Result<(), EncodeError> {
+    let (data, slices) = read.into_parts();
+    // Loaded before the length is written, so that a read error becomes the partition's error.
+    let (data, slices) = match rope.load(&slices) {
+        Ok(loaded) => (data, loaded),
+        Err(error) => {
+            tracing::error!(partition = data.partition_index, %error, "records cannot be read");
+            (unreadable(&data), Vec::new())
+        }
+    };
+    let mut data = PartitionData { records: Some(Bytes::new()), ..data };
+    // Clients of that age do not know this error, and would give up.
+    if rope.version <= 5 && data.error_code == ErrorCode::KafkaStorageError.code() {
+        data.error_code = ErrorCode::NotLeaderOrFollower.code();
+    }
+    if rope.version < 12 {
+        data.current_leader = LeaderIdAndEpoch::default();
+    }
+    data.write(&mut rope.writer, rope.version)?;
+    if slices.is_empty() {
+        return Ok(());
+    }
+    // Empty records are `1` as a compact length and `0` tags, two bytes; or four bytes of length.
+    let tail = if rope.flexible { 2 } else { 4 };
+    let written = rope.writer.len();
+    rope.writer.buffer().truncate(written - tail);
+    rope.records(slices);
+    rope.no_tags();
+    Ok(())
+}
+
+/// The response for a partition whose records cannot be read.
+fn unreadable(data: &PartitionData) -> PartitionData {
+    PartitionData {
+        partition_index: data.partition_index,
+        error_code: ErrorCode::KafkaStorageError.code(),
+        high_watermark: -1,
+        ..Default::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+    use std::os::unix::fs::FileExt;
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::api::answer::{FilePiece, Part};
+    use crate::api::frame;
+    use crate::api::rope::COPY_BYTES_MAX;
+    use crate::log::files::{File, Files, disk::Disk};
+    use crate::log::view::RecordsSlice;
+    use crate::types::Uuid;
+    use crate::wire::exchange::{self, LENGTH_BYTES};
+    use crate::wire::message::Message;
+    use crate::wire::messages::fetch::{EpochEndOffset, FetchResponse, FetchableTopicResponse};
+
+    /// Stands for the records of all partitions, one after the other in a file.
+    struct Records {
+        file: Arc<dyn File>,
+        bytes: Vec<u8>,
+        _dir: tempfile::TempDir,
+    }
+
+    impl Records {
+        fn new() -> Self {
+            let dir = tempfile::tempdir().unwrap();
+            let bytes: Vec<u8> = (0..200_000_u32).map(|at| (at % 251) as u8).collect();
+            let file = Disk.create(&dir.path().join("records")).unwrap();
+            file.pwritev(&mut [io::IoSlice::new(&bytes)], 0).unwrap();
+            Self { file, bytes, _dir: dir }
+        }
+
+        fn slice(&self, position: usize, len: usize) -> RecordsSlice {
+            RecordsSlice::new(self.file.clone(), position as u64, len)
+        }
+    }
+
+    /// A partition, and the places of its records.
+    fn partition(index: i32, version: i16) -> (PartitionData, Vec<(usize, usize)>) {
+        let data = PartitionData {
+            partition_index: index,
+            high_watermark: 7_000_000_019,
+            last_stable_offset: if version >= 4 { 7_000_000_000 } else { -1 },
+            log_start_offset: if version >= 5 { i64::from(index) << 33 } else { -1 },
+            preferred_read_replica: -1,
+            ..Default::default()
+        };
+        match index % 5 {
+            0 => (data, vec![]),
+            1 => (data, vec![(10, 500)]),
+            // Two segments, of which one is sent from its file.
+            2 => (data, vec![(0, 60_000), (70_000, 90)]),
+            3 => (data, vec![(3, COPY_BYTES_MAX + 1), (100_000, COPY_BYTES_MAX), (9, 100_000)]),
+            _ if version >= 12 => {
+                let diverging_epoch =
+                    EpochEndOffset { epoch: 3, end_offset: 9, ..Default::default() };
+                (PartitionData { diverging_epoch, ..data }, vec![])
+            }
+            _ => (PartitionData { error_code: 1, ..data }, vec![]),
+        }
+    }
+
+    fn wanted_of(topic: TopicRef, partition: i32) -> Wanted {
+        Wanted {
+            topic,
+            partition,
+            fetch_offset: 0,
+            max_bytes: i32::MAX,
+            leader_epoch: -1,
+            last_fetched_epoch: -1,
+            log_start_offset: -1,
+        }
+    }
+
+    fn flat(outgoing: Outgoing) -> Vec<u8> {
+        let mut bytes = outgoing.head.to_vec();
+        for part in outgoing.tail {
+            match part {
+                Part::Bytes(more) => bytes.extend(more),
+                Part::Shared(more) => bytes.extend(more),
+                Part::File(FilePiece { file, position, len }) => {
+                    let from = bytes.len();
+                    bytes.resize(from + len, 0);
+                    file.read_exact_at(&mut bytes[from..], position).unwrap();
+                }
+            }
+        }
+        bytes
+    }
+
+    #[test]
+    fn a_response_written_by_hand_equals_the_schemas() {
+        let records = Records::new();
+        for version in FetchResponse::VERSIONS {
+            for shape in [&[][..], &[1], &[5], &[3, 1, 130], &[1; 130]] {
+                let head = Head { version, correlation_id: i32::from(version) << 20 };
+                let (mut wanted, mut reads, mut responses) = (Vec::new(), Vec::new(), Vec::new());
+                for (place, count) in shape.iter().enumerate() {
+                    let (name, id) = (format!("topic-{place}"), Uuid::random());
+                    let mut topic = FetchableTopicResponse::default();
+                    match version {
+                        13.. => topic.topic_id = id,
+                        _ => topic.topic = name.as_str().into(),
+                    }
+                    for index in 0..*count {
+                        let named = match version {
+                            13.. => TopicRef::Id(id),
+                            _ => TopicRef::Name(name.as_str().into()),
+                        };
+                        wanted.push(wanted_of(named, index));
+                        let (data, places) = partition(index, version);
+                        let slices = places.iter().map(|(at, len)| records.slice(*at, *len));
+                        reads.push(Read::of(data.clone(), slices.collect()));
+                        let all: Vec<&[u8]> =
+                            places.iter().map(|(at, len)| &records.bytes[*at..at + len]).collect();
+                        topic
+                            .partitions
+                            .push(PartitionData { records: Some(all.concat().into()), ..data });
+                    }
+                    responses.push(topic);
+                }
+                let session_id = if version >= 7 { 77 } else { 0 };
+                let mut nodes = Vec::new();
+                if version >= 16 && shape.len() > 1 {
+                    let host = "there".to_owned();
+                    nodes.push(NodeEndpoint { node_id: 7, host, port: 9, ..Default::default() });
+                }
+                let node_endpoints = nodes.clone();
+                let response =
+                    FetchResponse { session_id, responses, node_endpoints, ..Default::default() };
+                let Answer::Frame(schema) = frame::<FetchRequest>(head, &response) else {
+                    panic!("the schema writes it")
+                };
+                let shown = wanted.iter().zip(reads).collect();
+                let hand = encode(head, session_id, shown, nodes).unwrap();
+                assert!(flat(hand) == flat(schema), "version {version}, {shape:?}");
+            }
+        }
+    }
+
+    /// Old clients take an unknown error for the end.
+    #[test]
+    fn old_clients_get_no_storage_error() {
+        let storage = ErrorCode::KafkaStorageError;
+        for (version, included) in [(4, ErrorCode::NotLeaderOrFollower), (6, storage)] {
+            let head = Head { version, correlation_id: 7 };
+            let data = PartitionData { error_code: storage.code(), ..Default::default() };
+            let wanted = wanted_of(TopicRef::Name("t".into()), 0);
+            let shown = vec![(&wanted, Read::of(data, Vec::new()))];
+            let answer = encode(head, 0, shown, Vec::new()).unwrap();
+            let answer = Bytes::from(flat(answer)).slice(LENGTH_BYTES..);
+            let answer = exchange::decode::<FetchRequest>(answer, version).unwrap();
+            assert_eq!(answer.responses[0].partitions[0].error_code, included.code());
+        }
+    }
+}

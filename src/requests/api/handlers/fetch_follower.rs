@@ -1,0 +1,176 @@
+//! Tells the partitions' leaders how far the followers are that fetch from them. Keeps to the leader's quota (KIP-73):
+//! a throttled replica that is not in sync waits while the rate is exceeded.
+
+use std::sync::Arc;
+
+use super::fetch_read::Read;
+use crate::api::context::Call;
+use crate::api::fetch_session::Wanted;
+use crate::broker::in_sync_actor::Propose;
+use crate::error::ErrorCode;
+use crate::partition::machine::{Progress, SessionPlace};
+use crate::partition::replica::Replica;
+use crate::replication::quota;
+use crate::types::{Millis, NONE, NodeId};
+
+/// So much of the rate may be used in advance: else a response would have records of one partition only, and a distant
+/// follower would never reach the rate.
+const BURST_MS: Millis = 1_000;
+
+/// A broker that fetches as a follower.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::api) struct Follower {
+    id: NodeId,
+    /// The epoch of its registration; −1 before version 15.
+    broker_epoch: i64,
+    /// Whether the metadata allows it to be in sync.
+    is_eligible: bool,
+    /// The fetch session of the request.
+    session: SessionPlace,
+}
+
+impl Follower {
+    /// The broker with this id and epoch, as the metadata has it now.
+    pub(in crate::api) fn new(
+        call: &Call,
+        id: NodeId,
+        broker_epoch: i64,
+        session: SessionPlace,
+    ) -> Self {
+        let is_same = |epoch| broker_epoch == i64::from(NONE) || broker_epoch == epoch;
+        let image = call.context.image();
+        let broker = image.cluster.broker(id);
+        let is_eligible = broker.is_some_and(|broker| broker.is_active() && is_same(broker.epoch));
+        Self { id, broker_epoch, is_eligible, session }
+    }
+
+    /// Whether the leader of a partition waits for the next fetch of this follower.
+    pub(in crate::api) fn is_awaited(&self, replica: &Replica) -> bool {
+        replica.awaits_fetch_of(self.id)
+    }
+
+    /// How long the records of a partition are withheld from the follower, in ms; 0 if it may have them.
+    pub(in crate::api) fn wait_ms(&self, call: &Call, replica: &Replica) -> Millis {
+        match leader_rate(call, replica) {
+            Some(rate) if !replica.is_in_sync(self.id) => {
+                let owed_ms =
+                    call.context.leader_quota.wait_ms(rate, call.context.clock.monotonic());
+                (owed_ms - BURST_MS).max(0)
+            }
+            _ => 0,
+        }
+    }
+
+    /// Charges its records to the leader's quota, if the partition is throttled. Those of a replica in sync are free:
+    /// nothing holds them back, and the others could never pay for them.
+    pub(in crate::api) fn charge(&self, call: &Call, replica: &Replica, bytes: usize) {
+        if bytes > 0
+            && let Some(rate) = leader_rate(call, replica)
+            && !replica.is_in_sync(self.id)
+        {
+            call.context.leader_quota.spend(bytes, rate, call.context.clock.monotonic());
+        }
+    }
+
+    /// Reports the offset that it has asked for: the end of its log, unless that has diverged. Gives `read`, or the
+    /// leader's refusal in its place.
+    pub(in crate::api) fn report(
+        &self,
+        call: &Call,
+        replica: &Arc<Replica>,
+        wanted: &Wanted,
+        read: Read,
+    ) -> Read {
+        let Some((leader_epoch, leader_end)) = read.leader_end() else { return read };
+        let progress = Progress {
+            follower: self.id,
+            broker_epoch: self.broker_epoch,
+            log_start: wanted.log_start_offset,
+            log_end: wanted.fetch_offset,
+            leader_epoch,
+            leader_end,
+            is_eligible: self.is_eligible,
+            session: self.session,
+        };
+        match replica.follower_fetched(&progress, call.context.clock.monotonic()) {
+            Ok(proposes) => {
+                if proposes {
+                    // If the mailbox is full, the actor finds the proposal by itself later.
+                    let _ = call.context.in_sync.try_send(Propose(replica.clone()));
+                }
+                read
+            }
+            // Without an epoch in the request, the metadata of either side may be the older ones.
+            Err(ErrorCode::UnknownLeaderEpoch) if wanted.leader_epoch == NONE => {
+                Read::failed(wanted.partition, ErrorCode::NotLeaderOrFollower)
+            }
+            Err(code) => Read::failed(wanted.partition, code),
+        }
+    }
+}
+
+/// The rate that a throttled partition shares with others; none for all other partitions.
+fn leader_rate(call: &Call, replica: &Replica) -> Option<i64> {
+    let settings = replica.settings();
+    let throttled = &settings.config.leader_replication_throttled_replicas;
+    // Most topics have no such list.
+    let is_throttled = !throttled.is_empty()
+        && quota::names(throttled, replica.name.partition, call.context.node_id);
+    is_throttled.then(|| call.context.config.load().leader_replication_throttled_rate())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::super::fetch_read::{Limits, read};
+    use super::*;
+    use crate::api::fetch_session::TopicRef;
+    use crate::log::Log;
+    use crate::log::append::pending;
+    use crate::log::producers::Origin;
+    use crate::partition::testing::{elect, running};
+    use crate::wire::records::BatchBuilder;
+
+    #[test]
+    fn a_follower_whose_log_has_diverged_makes_no_progress() {
+        actix_rt::System::new().block_on(async {
+            let (replica, _partition) = running().await;
+            let write = |log: &mut Log| {
+                for epoch in [0, 2, 2] {
+                    let mut batch = BatchBuilder::new();
+                    batch.append(5, None, Some(b"value"));
+                    let mut appends = pending([batch.build()], Origin::Client);
+                    log.append_as_leader(&mut appends, epoch, 0).expect("the log takes it");
+                }
+            };
+            replica.with_log(write).await.expect("the partition runs");
+            elect(&replica, 1, 2);
+            let follower = Follower { id: 2, broker_epoch: 1, is_eligible: true, session: (0, 0) };
+            let limits = Limits {
+                max_bytes: 1_000,
+                min_bytes: 0,
+                max_wait: Duration::ZERO,
+                read_committed: false,
+                follower: Some(follower),
+                from_any_replica: false,
+                rack: None,
+            };
+            let reported = async |fetch_offset, last_fetched_epoch| {
+                let wanted = Wanted {
+                    topic: TopicRef::Id(replica.id.topic_id),
+                    partition: 0,
+                    fetch_offset,
+                    max_bytes: 1_000,
+                    leader_epoch: 2,
+                    last_fetched_epoch,
+                    log_start_offset: 0,
+                };
+                read(&replica, &wanted, &limits, 1_000, true).await.leader_end()
+            };
+            assert_eq!(reported(2, 2).await, Some((2, 3)));
+            assert_eq!(reported(2, 0).await, None, "its last record is about to be cut off");
+            assert_eq!(reported(2, 3).await, None, "an epoch that never was");
+        });
+    }
+}

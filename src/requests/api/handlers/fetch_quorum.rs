@@ -1,0 +1,159 @@
+//! Fetch (1) on controller listeners: brokers and controllers replicate the metadata log (KIP-595).
+//!
+//! The only partition here is that of `__cluster_metadata`. Uncommitted records are included, because the fetcher knows
+//! the high watermark.
+//!
+//! Instead of records the response can have the point where the logs diverge (the fetcher truncates its log and fetches
+//! again), or a snapshot to fetch, if the log begins after the requested offset. Errors of the whole request are
+//! INCONSISTENT_CLUSTER_ID, INVALID_REQUEST, and BROKER_NOT_AVAILABLE while the node starts. Errors of the partition,
+//! which come with the current leader, are FENCED_LEADER_EPOCH, UNKNOWN_LEADER_EPOCH and NOT_LEADER_OR_FOLLOWER. There
+//! are no fetch sessions.
+
+use bytes::Bytes;
+
+use crate::api::context::Call;
+use crate::api::permissions;
+use crate::api::quorum::{check_cluster, check_sender, leader, leader_endpoint};
+use crate::error::ErrorCode;
+use crate::raft::handle::{FetchOutcome, LogAnswer, LogQuery};
+use crate::raft::machine::shape::OffsetAndEpoch;
+use crate::raft::voters::ReplicaKey;
+use crate::types::{METADATA_TOPIC, Millis, Uuid};
+use crate::wire::messages::fetch::{
+    EpochEndOffset, FetchPartition, FetchRequest, FetchResponse, FetchTopic,
+    FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint, PartitionData, SnapshotId,
+};
+
+/// The largest response in bytes, whatever the request says.
+const BYTES_MAX: usize = 8 << 20;
+
+pub(crate) async fn handle(call: Call, request: FetchRequest) -> FetchResponse {
+    let whole = |code: ErrorCode| FetchResponse { error_code: code.code(), ..Default::default() };
+    if let Err(code) = check_sender(&call, &permissions::FETCH_METADATA) {
+        let responses = if call.version < 13 { denied(&request, code) } else { Vec::new() };
+        return FetchResponse { responses, ..whole(code) };
+    }
+    if let Err(code) = check_cluster(&call.context, request.cluster_id.as_deref()) {
+        return whole(code);
+    }
+    let [topic] = &request.topics[..] else { return whole(ErrorCode::InvalidRequest) };
+    let [partition] = &topic.partitions[..] else { return whole(ErrorCode::InvalidRequest) };
+    let named = if call.version >= 13 {
+        topic.topic_id == Uuid::ONE
+    } else {
+        topic.topic == METADATA_TOPIC
+    };
+    if !named || partition.partition != 0 {
+        return whole(ErrorCode::InvalidRequest);
+    }
+    let nonsense = partition.fetch_offset < 0
+        || partition.last_fetched_epoch < 0
+        || partition.current_leader_epoch < 0
+        || request.max_wait_ms < 0;
+    let data = if nonsense {
+        let log_start_offset =
+            call.context.quorum.view().map_or(-1, |view| view.log_start_offset());
+        let error_code = ErrorCode::InvalidRequest.code();
+        let records = Some(Bytes::new());
+        PartitionData {
+            error_code,
+            high_watermark: -1,
+            log_start_offset,
+            records,
+            ..Default::default()
+        }
+    } else {
+        let ask = asked(&call, &request, partition);
+        if let Some(replica) = ask.replica {
+            call.context.quorum.presence().heard(replica.id, &call.session.alive);
+        }
+        partition_data(call.context.quorum.fetch(ask).await)
+    };
+    answer(&call, topic, data)
+}
+
+/// The partitions of a request without permission. Clients before version 13 look for the error in each of them.
+fn denied(request: &FetchRequest, code: ErrorCode) -> Vec<FetchableTopicResponse> {
+    let partition = |partition: &FetchPartition| PartitionData {
+        partition_index: partition.partition,
+        error_code: code.code(),
+        high_watermark: -1,
+        records: Some(Bytes::new()),
+        ..Default::default()
+    };
+    let topic = |topic: &FetchTopic| FetchableTopicResponse {
+        topic: topic.topic.clone(),
+        partitions: topic.partitions.iter().map(partition).collect(),
+        ..Default::default()
+    };
+    request.topics.iter().map(topic).collect()
+}
+
+fn asked(call: &Call, request: &FetchRequest, partition: &FetchPartition) -> LogQuery {
+    let id = if call.version >= 15 { request.replica_state.replica_id } else { request.replica_id };
+    LogQuery {
+        replica: (id >= 0).then_some(ReplicaKey::new(id, partition.replica_directory_id)),
+        epoch: partition.current_leader_epoch,
+        position: OffsetAndEpoch::new(partition.fetch_offset, partition.last_fetched_epoch),
+        high_watermark: partition.high_watermark,
+        max_bytes: usize::try_from(request.max_bytes).unwrap_or(0).min(BYTES_MAX),
+        max_wait_ms: Millis::from(request.max_wait_ms),
+    }
+}
+
+fn partition_data(answer: LogAnswer) -> PartitionData {
+    let mut data = PartitionData {
+        high_watermark: answer.high_watermark,
+        log_start_offset: answer.log_start,
+        records: Some(Bytes::new()),
+        ..Default::default()
+    };
+    match answer.outcome {
+        Ok(FetchOutcome::Records(found)) => match found.to_vec() {
+            Ok(bytes) => data.records = Some(bytes.into()),
+            Err(error) => {
+                tracing::error!(%error, "cannot read the metadata log");
+                data.error_code = ErrorCode::KafkaStorageError.code();
+            }
+        },
+        Ok(FetchOutcome::Diverging(end)) => {
+            data.diverging_epoch =
+                EpochEndOffset { epoch: end.epoch, end_offset: end.offset, ..Default::default() };
+        }
+        Ok(FetchOutcome::Snapshot(id)) => {
+            data.snapshot_id =
+                SnapshotId { epoch: id.epoch, end_offset: id.offset, ..Default::default() };
+        }
+        Err(code) => {
+            data.error_code = code.code();
+            data.high_watermark = -1;
+        }
+    }
+    data
+}
+
+fn answer(call: &Call, topic: &FetchTopic, data: PartitionData) -> FetchResponse {
+    let (leader_id, leader_epoch) = leader(call);
+    let mut data = data;
+    let mut node_endpoints = Vec::new();
+    if call.version >= 12 {
+        data.current_leader = LeaderIdAndEpoch { leader_id, leader_epoch, ..Default::default() };
+    } else {
+        // Older fetchers do not know these fields: they get no records, and retry.
+        (data.diverging_epoch, data.snapshot_id) = Default::default();
+    }
+    if let Some((node_id, host, port)) = leader_endpoint(call).filter(|_| call.version >= 16) {
+        node_endpoints =
+            vec![NodeEndpoint { node_id, host, port: port.into(), ..Default::default() }];
+    }
+    FetchResponse {
+        responses: vec![FetchableTopicResponse {
+            topic: topic.topic.clone(),
+            topic_id: topic.topic_id,
+            partitions: vec![data],
+            ..Default::default()
+        }],
+        node_endpoints,
+        ..Default::default()
+    }
+}

@@ -1,0 +1,89 @@
+//! FetchSnapshot (59), versions 0-1: sends a part of a snapshot of the metadata log to a replica that is too far behind
+//! (KIP-630). v1 names the fetcher's directory (KIP-853). Only on controller listeners.
+//!
+//! A part can begin and end at any byte: the fetcher writes the parts to a file, and reads it when it has all `size`
+//! bytes. SNAPSHOT_NOT_FOUND: there is a newer one, and the fetcher starts again. POSITION_OUT_OF_RANGE,
+//! INVALID_REQUEST, FENCED_LEADER_EPOCH and others as for a fetch.
+
+use crate::api::context::Call;
+use crate::api::permissions;
+use crate::api::quorum::{check_cluster, check_sender, leader, leader_endpoint};
+use crate::error::ErrorCode;
+use crate::raft::handle::{SnapshotPart, SnapshotQuery};
+use crate::raft::machine::shape::OffsetAndEpoch;
+use crate::raft::voters::ReplicaKey;
+use crate::types::METADATA_TOPIC;
+use crate::wire::messages::fetch_snapshot::{
+    FetchSnapshotRequest, FetchSnapshotResponse, LeaderIdAndEpoch, NodeEndpoint, PartitionSnapshot,
+    PartitionSnapshotResponse, TopicSnapshotResponse,
+};
+
+pub(crate) async fn handle(call: Call, request: FetchSnapshotRequest) -> FetchSnapshotResponse {
+    let whole =
+        |code: ErrorCode| FetchSnapshotResponse { error_code: code.code(), ..Default::default() };
+    if let Err(code) = check_sender(&call, &permissions::FETCH_SNAPSHOT) {
+        return whole(code);
+    }
+    if let Err(code) = check_cluster(&call.context, request.cluster_id.as_deref()) {
+        return whole(code);
+    }
+    let [topic] = &request.topics[..] else { return whole(ErrorCode::InvalidRequest) };
+    let [partition] = &topic.partitions[..] else { return whole(ErrorCode::InvalidRequest) };
+    if topic.name != METADATA_TOPIC || partition.partition != 0 {
+        let refused = part_of(partition, Err(ErrorCode::UnknownTopicOrPartition));
+        return answer(&call, &topic.name, refused);
+    }
+    let part = match u64::try_from(partition.position) {
+        Err(_) => Err(ErrorCode::PositionOutOfRange),
+        Ok(position) => {
+            let (offset, epoch) = (partition.snapshot_id.end_offset, partition.snapshot_id.epoch);
+            let (id, directory_id) = (request.replica_id, partition.replica_directory_id);
+            let query = SnapshotQuery {
+                replica: (id >= 0).then_some(ReplicaKey::new(id, directory_id)),
+                epoch: partition.current_leader_epoch,
+                snapshot: OffsetAndEpoch::new(offset, epoch),
+                position,
+                max_bytes: usize::try_from(request.max_bytes).unwrap_or(0),
+            };
+            call.context.quorum.fetch_snapshot(query).await
+        }
+    };
+    let (leader_id, leader_epoch) = leader(&call);
+    let current_leader = LeaderIdAndEpoch { leader_id, leader_epoch, ..Default::default() };
+    let part = PartitionSnapshotResponse { current_leader, ..part_of(partition, part) };
+    answer(&call, METADATA_TOPIC, part)
+}
+
+fn part_of(
+    asked: &PartitionSnapshot,
+    part: Result<SnapshotPart, ErrorCode>,
+) -> PartitionSnapshotResponse {
+    let base = PartitionSnapshotResponse {
+        index: asked.partition,
+        snapshot_id: asked.snapshot_id.clone(),
+        ..Default::default()
+    };
+    match part {
+        Err(code) => PartitionSnapshotResponse { error_code: code.code(), ..base },
+        Ok(part) => PartitionSnapshotResponse {
+            size: i64::try_from(part.size).unwrap_or(i64::MAX),
+            position: asked.position,
+            unaligned_records: part.bytes,
+            ..base
+        },
+    }
+}
+
+fn answer(call: &Call, topic: &str, part: PartitionSnapshotResponse) -> FetchSnapshotResponse {
+    let node = |(node_id, host, port)| NodeEndpoint { node_id, host, port, ..Default::default() };
+    let endpoint = leader_endpoint(call).filter(|_| call.version >= 1);
+    FetchSnapshotResponse {
+        topics: vec![TopicSnapshotResponse {
+            name: topic.to_owned(),
+            partitions: vec![part],
+            ..Default::default()
+        }],
+        node_endpoints: endpoint.map(node).into_iter().collect(),
+        ..Default::default()
+    }
+}

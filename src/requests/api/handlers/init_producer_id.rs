@@ -1,0 +1,89 @@
+//! InitProducerId (22), versions 0–6: gives a producer its id, idempotent or transactional.
+//!
+//! v3 lets a producer continue after an error with the same id (KIP-360), v4 reports fencing (KIP-588). v6 is for
+//! two-phase commit (KIP-939), of which Kafka 4.3 only has the unlimited timeout, and is not offered.
+//!
+//! With a transactional id the caller takes over: the epoch rises, the previous producer is fenced, and its open
+//! transaction is aborted first (CONCURRENT_TRANSACTIONS until that is done, and the client retries). Without one, the
+//! caller gets any unused id. INVALID_TRANSACTION_TIMEOUT: more than `transaction.max.timeout.ms`. INVALID_REQUEST: an
+//! empty transactional id, or a producer id without an epoch. COORDINATOR_LOAD_IN_PROGRESS: the controller gives no ids
+//! at the moment.
+
+use crate::api::context::Call;
+use crate::api::permissions;
+use crate::api::transactions::{ask, fenced_before};
+use crate::error::ErrorCode;
+use crate::transaction::request::{Producer, TransactionReply, TransactionRequest};
+use crate::transaction::state::{NO_PRODUCER_EPOCH, NO_PRODUCER_ID};
+use crate::wire::messages::init_producer_id::{InitProducerIdRequest, InitProducerIdResponse};
+
+pub(crate) async fn handle(call: Call, request: InitProducerIdRequest) -> InitProducerIdResponse {
+    match initialise(&call, &request).await {
+        Ok((producer_id, producer_epoch)) => {
+            InitProducerIdResponse { producer_id, producer_epoch, ..Default::default() }
+        }
+        Err(code) => InitProducerIdResponse {
+            error_code: fenced_before(4, call.version, code).code(),
+            producer_id: NO_PRODUCER_ID,
+            producer_epoch: NO_PRODUCER_EPOCH,
+            ..Default::default()
+        },
+    }
+}
+
+async fn initialise(call: &Call, request: &InitProducerIdRequest) -> Result<Producer, ErrorCode> {
+    let Some(id) = request.transactional_id.as_deref() else {
+        let granted = call.may_cluster(&permissions::INIT_PRODUCER)
+            || call.may_any(&permissions::INIT_PRODUCER_ANY_TOPIC);
+        if !granted {
+            return Err(permissions::INIT_PRODUCER.error);
+        }
+        expected(request)?;
+        return Ok((call.context.producer_ids.next(&call.context).await?, 0));
+    };
+    call.check(&permissions::INIT_TRANSACTION, id)?;
+    if request.enable2_pc {
+        call.check(&permissions::INIT_TWO_PHASE, id)?;
+    }
+    let expected = expected(request)?;
+    if id.is_empty() {
+        return Err(ErrorCode::InvalidRequest);
+    }
+    let timeout_ms = timeout_ms(call, request)?;
+    let reply = ask(call, id, |fresh_id| TransactionRequest::Init {
+        transactional_id: id.to_owned(),
+        timeout_ms,
+        expected,
+        fresh_id,
+    });
+    match reply.await? {
+        TransactionReply::Init(producer) => producer,
+        reply => Err(reply.error()),
+    }
+}
+
+/// The id and epoch that the producer already has.
+fn expected(request: &InitProducerIdRequest) -> Result<Option<Producer>, ErrorCode> {
+    let (id, epoch) = (request.producer_id, request.producer_epoch);
+    match (id == NO_PRODUCER_ID, epoch == NO_PRODUCER_EPOCH) {
+        (true, true) => Ok(None),
+        (false, false) => Ok(Some((id, epoch))),
+        _ => Err(ErrorCode::InvalidRequest),
+    }
+}
+
+fn timeout_ms(call: &Call, request: &InitProducerIdRequest) -> Result<i32, ErrorCode> {
+    let config = call.context.config.load();
+    if request.enable2_pc && !config.transaction_two_phase_commit_enable() {
+        return Err(ErrorCode::TransactionalIdAuthorizationFailed);
+    }
+    if request.keep_prepared_txn {
+        return Err(ErrorCode::UnsupportedVersion);
+    }
+    let asked_ms = request.transaction_timeout_ms;
+    let max_ms = if request.enable2_pc { i32::MAX } else { config.transaction_max_timeout_ms() };
+    if !(1..=max_ms).contains(&asked_ms) {
+        return Err(ErrorCode::InvalidTransactionTimeout);
+    }
+    Ok(if request.enable2_pc { i32::MAX } else { asked_ms })
+}

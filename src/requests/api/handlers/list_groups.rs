@@ -1,0 +1,43 @@
+//! ListGroups (16), versions 0-5: the groups that this node coordinates.
+//!
+//! v4 adds states and a filter by state (KIP-518); v5 the same for types (KIP-848).
+//!
+//! As in ListTransactions, the whole request fails if one shard is still loading.
+
+use std::sync::Arc;
+
+use crate::api::context::Call;
+use crate::api::permissions;
+use crate::error::ErrorCode;
+use crate::group::describe::Filters;
+use crate::group::request::{GroupReply, GroupRequest};
+use crate::wire::messages::list_groups::{ListGroupsRequest, ListGroupsResponse, ListedGroup};
+
+pub(crate) async fn handle(call: Call, request: ListGroupsRequest) -> ListGroupsResponse {
+    let sees_all = call.may_cluster(&permissions::LIST_ALL_GROUPS);
+    let mut all = ListGroupsResponse::default();
+    let filters = Arc::new(Filters::new(&request));
+    for answer in call.context.groups.ask_all(|| GroupRequest::List(filters.clone())).await {
+        let response = match answer {
+            Ok(GroupReply::List(response)) => response,
+            Ok(_) => refused(ErrorCode::UnknownServerError),
+            Err(code) => refused(code),
+        };
+        match ErrorCode::from_code(response.error_code) {
+            Some(ErrorCode::None) => {
+                let shown = |group: &ListedGroup| {
+                    sees_all || call.may(&permissions::LIST_GROUPS, &group.group_id)
+                };
+                all.groups.extend(response.groups.into_iter().filter(shown));
+            }
+            // The shard has moved, and its new coordinator lists its groups.
+            Some(ErrorCode::NotCoordinator) => {}
+            _ => return ListGroupsResponse { groups: Vec::new(), ..response },
+        }
+    }
+    all
+}
+
+fn refused(code: ErrorCode) -> ListGroupsResponse {
+    ListGroupsResponse { error_code: code.code(), ..ListGroupsResponse::default() }
+}

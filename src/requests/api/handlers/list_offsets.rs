@@ -1,0 +1,291 @@
+//! ListOffsets (2), versions 1–11.
+//!
+//! Finds offsets by timestamp, or by a special value: −1 latest, −2 earliest, −3 of the latest timestamp (v7, KIP-734),
+//! −4 earliest local (v8), −5 latest tiered (v9), −6 earliest pending upload (v11).
+//!
+//! Errors of a partition: UNSUPPORTED_VERSION for a special value that the version does not have, INVALID_REQUEST for a
+//! partition that is named twice, UNKNOWN_SERVER_ERROR for an undefined isolation level, and those of a leader
+//! (NOT_LEADER_OR_FOLLOWER, FENCED_LEADER_EPOCH, UNKNOWN_LEADER_EPOCH, KAFKA_STORAGE_ERROR). OFFSET_NOT_AVAILABLE
+//! (before v5 LEADER_NOT_AVAILABLE): a new leader does not know yet how far its records are committed (KIP-207). If
+//! there is no such offset, the result is −1 without an error.
+//!
+//! A consumer sees committed records. Followers (`replica_id` ≥ 0) and debugging tools (−2) see the whole log, and the
+//! latter may ask any replica.
+//!
+//! There is no tiered storage, so −4 equals −2, and −5 and −6 find nothing, as in Kafka for a topic without remote
+//! storage. `timeout_ms` (v10) is for remote storage and has no effect.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use crate::api::context::Call;
+use crate::api::{isolation, permissions};
+use crate::error::ErrorCode;
+use crate::log::lookup::TimedOffset;
+use crate::log::view::PartitionView;
+use crate::partition::replica::Replica;
+use crate::types::{Offset, TopicIdPartition, Uuid};
+use crate::wire::messages::list_offsets::{
+    ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
+    ListOffsetsTopicResponse,
+};
+
+const LATEST: i64 = -1;
+const EARLIEST: i64 = -2;
+const MAX_TIMESTAMP: i64 = -3;
+const EARLIEST_LOCAL: i64 = -4;
+const LATEST_TIERED: i64 = -5;
+const EARLIEST_PENDING_UPLOAD: i64 = -6;
+
+/// The replica id of consumers.
+const CONSUMER: i32 = -1;
+/// The replica id of tools that compare replicas.
+const DEBUGGER: i32 = -2;
+
+/// An offset with its record's timestamp and leader epoch; −1 if there is none.
+struct Found {
+    offset: i64,
+    timestamp: i64,
+    leader_epoch: i32,
+}
+
+const NOTHING: Found = Found { offset: -1, timestamp: -1, leader_epoch: -1 };
+
+pub(crate) async fn handle(call: Call, request: ListOffsetsRequest) -> ListOffsetsResponse {
+    let mut response = ListOffsetsResponse::default();
+    let isolation = isolation::is_read_committed(request.isolation_level);
+    let replica_id = request.replica_id;
+    let repeated = repeated(&request);
+    for topic in &request.topics {
+        let repeated = repeated.get(&*topic.name);
+        let granted = call.check(&permissions::LIST_OFFSETS, &topic.name);
+        let topic_id = call.context.image().topics.id(&topic.name).unwrap_or(Uuid::ZERO);
+        let mut partitions = Vec::with_capacity(topic.partitions.len());
+        for wanted in &topic.partitions {
+            let found = if let Err(code) = isolation.and(granted) {
+                Err(code)
+            } else if repeated.is_some_and(|repeated| repeated.contains(&wanted.partition_index)) {
+                Err(ErrorCode::InvalidRequest)
+            } else {
+                find(&call, topic_id, wanted, isolation == Ok(true), replica_id).await
+            };
+            partitions.push(answer(call.version, wanted, found));
+        }
+        response.topics.push(ListOffsetsTopicResponse {
+            name: topic.name.clone(),
+            partitions,
+            ..Default::default()
+        });
+    }
+    response
+}
+
+/// The partitions of each topic that the request names more than once. Kafka refuses those.
+fn repeated(request: &ListOffsetsRequest) -> HashMap<&str, HashSet<i32>> {
+    let mut seen = HashSet::new();
+    let mut repeated: HashMap<_, HashSet<_>> = HashMap::new();
+    for topic in &request.topics {
+        let name = topic.name.as_str();
+        let indexes = topic.partitions.iter().map(|partition| partition.partition_index);
+        for again in indexes.filter(|index| !seen.insert((name, *index))) {
+            repeated.entry(name).or_default().insert(again);
+        }
+    }
+    repeated
+}
+
+/// The result for one partition. It has a leader epoch since version 4.
+fn answer(
+    version: i16,
+    wanted: &ListOffsetsPartition,
+    found: Result<Found, ErrorCode>,
+) -> ListOffsetsPartitionResponse {
+    let (code, found) = match found {
+        Ok(found) => (ErrorCode::None, found),
+        Err(code) => (code, NOTHING),
+    };
+    ListOffsetsPartitionResponse {
+        partition_index: wanted.partition_index,
+        error_code: code.code(),
+        timestamp: found.timestamp,
+        offset: found.offset,
+        leader_epoch: if version >= 4 { found.leader_epoch } else { NOTHING.leader_epoch },
+        ..Default::default()
+    }
+}
+
+async fn find(
+    call: &Call,
+    topic_id: Uuid,
+    wanted: &ListOffsetsPartition,
+    read_committed: bool,
+    replica_id: i32,
+) -> Result<Found, ErrorCode> {
+    let least_version = match wanted.timestamp {
+        MAX_TIMESTAMP => 7,
+        EARLIEST_LOCAL => 8,
+        LATEST_TIERED => 9,
+        EARLIEST_PENDING_UPLOAD => 11,
+        below if below < EARLIEST_PENDING_UPLOAD => return Err(ErrorCode::UnsupportedVersion),
+        _ => 0,
+    };
+    if call.version < least_version {
+        return Err(ErrorCode::UnsupportedVersion);
+    }
+    let id = TopicIdPartition { topic_id, partition: wanted.partition_index };
+    let replica = call.context.replica(&id)?;
+    match replica_id {
+        DEBUGGER => replica.check_epoch(wanted.current_leader_epoch)?,
+        _ => replica.check_leader(wanted.current_leader_epoch)?,
+    }
+    let from_client = replica_id == CONSUMER;
+    if from_client && !read_committed && wanted.timestamp == LATEST {
+        let leader_epoch = replica.leader_epoch();
+        if let Some(offset) = end_at_rest(call, &replica).await {
+            return Ok(Found { offset, timestamp: -1, leader_epoch });
+        }
+    }
+    let found = look_up(&replica, wanted.timestamp, read_committed, from_client).await;
+    found.map_err(|code| match code {
+        ErrorCode::OffsetNotAvailable if call.version < 5 => ErrorCode::LeaderNotAvailable,
+        code => code,
+    })
+}
+
+/// The end of a partition whose log is not open, if that is known without opening it: monitors ask for the ends of all
+/// partitions.
+async fn end_at_rest(call: &Call, replica: &Arc<Replica>) -> Option<Offset> {
+    let logs = call.context.logs.clone().filter(|_| replica.open_view().is_none())?;
+    let replica = replica.clone();
+    let look = move || logs.end_at_rest(replica.log_dir(), &replica.name, replica.id.topic_id);
+    crate::blocking::spawn_blocking(look).await.ok().flatten()
+}
+
+async fn look_up(
+    replica: &Replica,
+    timestamp: i64,
+    read_committed: bool,
+    from_client: bool,
+) -> Result<Found, ErrorCode> {
+    let view = replica.view().await?;
+    // Until then, the high watermark may be lower than an offset that consumers have seen from the last leader. This
+    // is read first: the high watermark may rise meanwhile.
+    let is_known = !from_client || replica.knows_committed();
+    // For clients the latest offset is the end of the records that they can read.
+    let last = match (from_client, read_committed) {
+        (false, _) => view.log_end_offset(),
+        (true, true) => view.last_stable_offset(),
+        (true, false) => view.high_watermark(),
+    };
+    let at = |offset| Found {
+        offset,
+        timestamp: -1,
+        leader_epoch: view.epoch_for_offset(offset).unwrap_or(-1),
+    };
+    match timestamp {
+        LATEST if !is_known => Err(ErrorCode::OffsetNotAvailable),
+        LATEST => {
+            let leader_epoch = view.latest_epoch().map_or(-1, |entry| entry.epoch);
+            Ok(Found { offset: last, timestamp: -1, leader_epoch })
+        }
+        EARLIEST | EARLIEST_LOCAL => Ok(at(view.log_start_offset())),
+        LATEST_TIERED => Ok(Found { offset: -1, ..at(-1) }),
+        EARLIEST_PENDING_UPLOAD => Ok(NOTHING),
+        _ => match search(replica, view.clone(), timestamp).await? {
+            found if !is_known && found.is_none_or(|found| found.offset >= last) => {
+                Err(ErrorCode::OffsetNotAvailable)
+            }
+            found => Ok(below(found, last)),
+        },
+    }
+}
+
+/// Searches the files for a timestamp. That takes long, so it does not run on the connection's thread.
+async fn search(
+    replica: &Replica,
+    view: Arc<PartitionView>,
+    timestamp: i64,
+) -> Result<Option<TimedOffset>, ErrorCode> {
+    let searching = crate::blocking::spawn_blocking(move || match timestamp {
+        MAX_TIMESTAMP => view.offset_for_max_timestamp(),
+        _ => view.offset_for_timestamp(timestamp),
+    });
+    let found = searching.await.map_err(|_| ErrorCode::UnknownServerError)?;
+    found.map_err(|failed| replica.search_failed(&failed))
+}
+
+/// Ignores records that the client cannot read yet.
+fn below(found: Option<TimedOffset>, last: i64) -> Found {
+    match found {
+        Some(found) if found.offset < last => Found {
+            offset: found.offset,
+            timestamp: found.timestamp,
+            leader_epoch: found.leader_epoch,
+        },
+        _ => NOTHING,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log::Log;
+    use crate::log::append::pending;
+    use crate::log::producers::Origin;
+    use crate::partition::testing::{elect, lead_with_follower, running};
+    use crate::wire::codec::Writer;
+    use crate::wire::message::Message;
+    use crate::wire::records::BatchBuilder;
+
+    fn append(log: &mut Log) {
+        let mut batch = BatchBuilder::new();
+        batch.append(5, None, Some(b"value"));
+        let mut appends = pending([batch.build()], Origin::Client);
+        log.append_as_leader(&mut appends, 0, 0).expect("the log takes it");
+    }
+
+    #[test]
+    fn a_leader_with_a_damaged_batch_lets_another_one_search() {
+        actix_rt::System::new().block_on(async {
+            let (replica, _partition) = running().await;
+            let damage = |log: &mut Log| {
+                append(log);
+                let segments = log.view().segments();
+                // The magic byte.
+                segments[0].file().unwrap().write_at(&[0xff], 16).unwrap();
+            };
+            replica.with_log(damage).await.expect("the partition runs");
+            lead_with_follower(&replica, 1);
+            let found = look_up(&replica, 5, false, true).await;
+            assert_eq!(found.err(), Some(ErrorCode::NotLeaderOrFollower));
+        });
+    }
+
+    #[test]
+    fn a_new_leader_answers_offset_not_available_until_it_commits() {
+        actix_rt::System::new().block_on(async {
+            let (replica, _partition) = running().await;
+            replica.with_log(append).await.expect("the partition runs");
+            elect(&replica, 1, 1);
+            let code = async || look_up(&replica, 6, false, true).await.err();
+            assert_eq!(code().await, Some(ErrorCode::OffsetNotAvailable));
+            let commit = replica.with_log(|log| log.set_high_watermark(1));
+            commit.await.expect("the partition runs");
+            assert_eq!(code().await, None);
+        });
+    }
+
+    #[test]
+    fn the_answer_can_be_encoded_in_every_version() {
+        for version in ListOffsetsResponse::VERSIONS {
+            let found = || Found { offset: 7, timestamp: 8, leader_epoch: 9 };
+            for found in [Ok(found()), Err(ErrorCode::UnknownTopicOrPartition)] {
+                let partition = answer(version, &ListOffsetsPartition::default(), found);
+                let topic =
+                    ListOffsetsTopicResponse { partitions: vec![partition], ..Default::default() };
+                let response = ListOffsetsResponse { topics: vec![topic], ..Default::default() };
+                assert_eq!(response.encode(&mut Writer::new(), version), Ok(()), "{version}");
+            }
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! ListTransactions (66), versions 0–2: the transactions that this node coordinates (KIP-664).
+//!
+//! v1 adds a filter by duration (KIP-994), v2 by a pattern for transactional ids (KIP-1152).
+//!
+//! All shards are asked. If one is still loading, the whole request fails with COORDINATOR_LOAD_IN_PROGRESS, because an
+//! incomplete list would look complete. Unknown states in the filter are no error, and are returned.
+//! INVALID_REGULAR_EXPRESSION.
+
+use std::sync::Arc;
+
+use crate::api::context::Call;
+use crate::api::permissions;
+use crate::error::ErrorCode;
+use crate::transaction::list::Filters;
+use crate::transaction::request::{TransactionReply, TransactionRequest};
+use crate::wire::messages::list_transactions::{
+    ListTransactionsRequest, ListTransactionsResponse, TransactionState,
+};
+
+pub(crate) async fn handle(
+    call: Call,
+    request: ListTransactionsRequest,
+) -> ListTransactionsResponse {
+    let refused = |code: ErrorCode| ListTransactionsResponse {
+        error_code: code.code(),
+        ..ListTransactionsResponse::default()
+    };
+    let unknown_state_filters = Filters::unknown_states(&request);
+    let filters = match Filters::new(request) {
+        Ok(filters) => Arc::new(filters),
+        Err(code) => return refused(code),
+    };
+    let mut all = ListTransactionsResponse { unknown_state_filters, ..Default::default() };
+    let ask = || TransactionRequest::List(filters.clone());
+    for answer in call.context.transactions.ask_all(ask).await {
+        let found = match found(answer) {
+            Ok(found) => found,
+            Err(code) => return refused(code),
+        };
+        let is_shown = |one: &TransactionState| {
+            call.may(&permissions::LIST_TRANSACTIONS, &one.transactional_id)
+        };
+        all.transaction_states.extend(found.into_iter().filter(is_shown));
+    }
+    all
+}
+
+/// The transactions of one shard. If it has moved, its new coordinator lists them.
+fn found(answer: Result<TransactionReply, ErrorCode>) -> Result<Vec<TransactionState>, ErrorCode> {
+    match answer {
+        Ok(TransactionReply::List(found)) => Ok(found),
+        Ok(TransactionReply::Refused(ErrorCode::NotCoordinator))
+        | Err(ErrorCode::NotCoordinator) => Ok(Vec::new()),
+        Ok(reply) => Err(reply.error()),
+        Err(code) => Err(code),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shard_that_moves_does_not_spoil_the_list() {
+        let refused = |code| found(Ok(TransactionReply::Refused(code)));
+        assert_eq!(refused(ErrorCode::NotCoordinator), Ok(Vec::new()));
+        let loading = ErrorCode::CoordinatorLoadInProgress;
+        assert_eq!(refused(loading), Err(loading));
+    }
+}

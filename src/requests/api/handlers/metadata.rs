@@ -1,0 +1,317 @@
+//! Metadata (3), versions 0–13.
+//!
+//! Brokers, topics, partitions and leaders. A request for a topic may create it (`auto.create.topics.enable`). v8
+//! authorized operations; v10 topic ids; v12 topics by id; v13 top-level error (KIP-1102).
+//!
+//! Errors of a topic: UNKNOWN_TOPIC_OR_PARTITION and UNKNOWN_TOPIC_ID, after which clients retry because the metadata
+//! may be late; INVALID_TOPIC_EXCEPTION, TOPIC_AUTHORIZATION_FAILED. Errors of a partition: LEADER_NOT_AVAILABLE, and
+//! LISTENER_NOT_FOUND if its leader does not have the listener that the client uses. All hosts and ports belong to that
+//! listener, so that a client is never sent to another network.
+//!
+//! `controller_id` is this broker, because any broker forwards requests to the controller (KIP-590). Kafka picks a
+//! random broker.
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+
+use crate::api::auto_create;
+use crate::api::context::Call;
+use crate::api::permissions;
+use crate::api::time_slice::TimeSlice;
+use crate::controller::names;
+use crate::error::ErrorCode;
+use crate::metadata::Image;
+use crate::metadata::cluster::ClusterImage;
+use crate::metadata::topics::{PartitionRegistration, TopicImage};
+use crate::security::vocabulary::ResourceType;
+use crate::types::{NodeId, Uuid, is_internal_topic};
+use crate::wire::messages::metadata::{
+    MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseBroker,
+    MetadataResponsePartition, MetadataResponseTopic,
+};
+
+/// The first version that can name topics by id. Versions 10 and 11 have the field and ignore it.
+const BY_ID_SINCE: i16 = 12;
+/// The first version with LISTENER_NOT_FOUND. Earlier versions get LEADER_NOT_AVAILABLE.
+const LISTENER_ERROR_SINCE: i16 = 6;
+
+pub(crate) async fn handle(call: Call, request: MetadataRequest) -> MetadataResponse {
+    if let Some(topics) = &request.topics
+        && call.version < BY_ID_SINCE
+        && topics.iter().any(|topic| topic.name.is_none() || !topic.topic_id.is_zero())
+    {
+        return invalid(topics);
+    }
+    let mut topics = match &request.topics {
+        None => all_topics(&call),
+        Some(topics) if topics.is_empty() && call.version == 0 => all_topics(&call),
+        Some(topics) => {
+            let may_create = request.allow_auto_topic_creation || call.version < 4;
+            some_topics(&call, topics, may_create).await
+        }
+    };
+    if request.include_topic_authorized_operations {
+        let denied = permissions::METADATA.error.code();
+        for topic in topics.iter_mut().filter(|topic| topic.error_code != denied) {
+            // A client that may describe a topic gets its authorized operations, even before the topic exists.
+            if let Some(name) = topic.name.as_deref() {
+                topic.topic_authorized_operations = call.operations(ResourceType::Topic, name);
+            }
+        }
+    }
+    let image = call.context.image();
+    MetadataResponse {
+        brokers: brokers(&image, &call.session.listener),
+        cluster_id: Some(call.context.cluster_id.clone()),
+        controller_id: call.context.some_controller(),
+        topics,
+        cluster_authorized_operations: if request.include_cluster_authorized_operations {
+            call.cluster_operations(&permissions::METADATA_OPERATIONS)
+        } else {
+            i32::MIN
+        },
+        ..Default::default()
+    }
+}
+
+/// The response to a request by id in a version that only knows names.
+fn invalid(topics: &[MetadataRequestTopic]) -> MetadataResponse {
+    let topic = |topic: &MetadataRequestTopic| MetadataResponseTopic {
+        error_code: ErrorCode::InvalidRequest.code(),
+        name: Some(topic.name.clone().unwrap_or_default()),
+        topic_id: topic.topic_id,
+        ..Default::default()
+    };
+    MetadataResponse { topics: topics.iter().map(topic).collect(), ..Default::default() }
+}
+
+fn brokers(image: &Image, listener: &str) -> Vec<MetadataResponseBroker> {
+    let row = |broker: &std::sync::Arc<crate::metadata::cluster::BrokerRegistration>| {
+        let endpoint = broker.endpoint(listener)?;
+        Some(MetadataResponseBroker {
+            node_id: broker.id,
+            host: endpoint.host.clone(),
+            port: i32::from(endpoint.port),
+            rack: broker.rack.clone(),
+            ..Default::default()
+        })
+    };
+    image.cluster.alive_brokers().filter_map(row).collect()
+}
+
+fn all_topics(call: &Call) -> Vec<MetadataResponseTopic> {
+    let image = call.context.image();
+    image
+        .topics
+        .iter()
+        .filter(|topic| call.may(&permissions::METADATA_OF_ALL, &topic.name))
+        .map(|topic| describe(call, &image, topic))
+        .collect()
+}
+
+async fn some_topics(
+    call: &Call,
+    topics: &[MetadataRequestTopic],
+    may_create: bool,
+) -> Vec<MetadataResponseTopic> {
+    let mut image = call.context.image();
+    let (mut seen, mut visible, mut hidden) = (HashSet::new(), Vec::new(), Vec::new());
+    let mut slice = TimeSlice::default();
+    for topic in topics {
+        // There may be a million of them.
+        slice.pause_at_end().await;
+        // A name beside an id has no meaning. A million of them would ask a million times for the same topic.
+        let name = topic.name.as_deref().filter(|_| topic.topic_id.is_zero());
+        if seen.insert((topic.topic_id, name)) {
+            // Checked before a topic is created, so that a hidden topic cannot be created by asking for it.
+            match may_describe(call, &image, topic) {
+                true => visible.push(topic),
+                false => hidden.push(topic),
+            }
+        }
+    }
+    let missing = |topic: &&MetadataRequestTopic| {
+        topic
+            .name
+            .as_deref()
+            .is_some_and(|name| topic.topic_id.is_zero() && image.topics.by_name(name).is_none())
+    };
+    let wanted: BTreeSet<String> =
+        visible.iter().copied().filter(missing).filter_map(|topic| topic.name.clone()).collect();
+    let mut failed = HashMap::new();
+    if may_create && !wanted.is_empty() && call.context.config.load().auto_create_topics_enable() {
+        let (wanted, refused) = creatable(call, wanted);
+        if !wanted.is_empty() {
+            // The permissions of CreateTopics apply here too.
+            failed = auto_create::create(call, wanted, call.mutations(0)).await;
+            image = call.context.image();
+        }
+        failed.extend(refused.into_iter().map(|name| (name, permissions::METADATA_CREATE.error)));
+    }
+    let describe = |topic: &MetadataRequestTopic| {
+        let found = match topic.name.as_deref() {
+            Some(name) if topic.topic_id.is_zero() => image.topics.by_name(name),
+            _ => image.topics.by_id(topic.topic_id),
+        };
+        match found {
+            Some(found) => describe(call, &image, found),
+            None => unknown(topic, &failed),
+        }
+    };
+    let mut described = Vec::with_capacity(visible.len() + hidden.len());
+    for topic in visible {
+        slice.pause_at_end().await;
+        described.push(describe(topic));
+    }
+    described.extend(hidden.into_iter().map(refused));
+    described
+}
+
+/// Whether the caller may see the topic. An unknown id reveals nothing.
+fn may_describe(call: &Call, image: &Image, topic: &MetadataRequestTopic) -> bool {
+    match topic.name.as_deref() {
+        Some(name) if topic.topic_id.is_zero() => call.may(&permissions::METADATA, name),
+        _ => image
+            .topics
+            .by_id(topic.topic_id)
+            .is_none_or(|found| call.may(&permissions::METADATA, &found.name)),
+    }
+}
+
+/// The response for a hidden topic. It does not reveal whether the topic exists.
+fn refused(topic: &MetadataRequestTopic) -> MetadataResponseTopic {
+    let by_name = topic.topic_id.is_zero();
+    MetadataResponseTopic {
+        error_code: permissions::METADATA.error.code(),
+        name: topic.name.clone().filter(|_| by_name),
+        topic_id: topic.topic_id,
+        ..Default::default()
+    }
+}
+
+/// The topics that the caller may create, and the others.
+fn creatable(call: &Call, names: BTreeSet<String>) -> (BTreeSet<String>, BTreeSet<String>) {
+    if call.may_cluster(&permissions::METADATA_CREATE_ANY) {
+        return (names, BTreeSet::new());
+    }
+    names.into_iter().partition(|name| call.may(&permissions::METADATA_CREATE, name))
+}
+
+fn unknown(
+    topic: &MetadataRequestTopic,
+    failed: &HashMap<String, ErrorCode>,
+) -> MetadataResponseTopic {
+    let code = match &topic.name {
+        Some(name) if topic.topic_id.is_zero() => match failed.get(name) {
+            Some(code) => *code,
+            None if names::validate(name).is_err() => ErrorCode::InvalidTopicException,
+            None => ErrorCode::UnknownTopicOrPartition,
+        },
+        _ => ErrorCode::UnknownTopicId,
+    };
+    let is_internal = topic.name.as_deref().is_some_and(is_internal_topic);
+    MetadataResponseTopic {
+        error_code: code.code(),
+        name: topic.name.clone().filter(|_| topic.topic_id.is_zero()),
+        topic_id: if code == ErrorCode::UnknownTopicId { topic.topic_id } else { Uuid::ZERO },
+        is_internal,
+        ..Default::default()
+    }
+}
+
+fn describe(call: &Call, image: &Image, topic: &TopicImage) -> MetadataResponseTopic {
+    let listener = &*call.session.listener;
+    let partition = |(index, partition): (i32, &PartitionRegistration)| {
+        let code = leader_code(&image.cluster, partition.leader(), listener, call.version);
+        MetadataResponsePartition {
+            error_code: code.code(),
+            partition_index: index,
+            leader_id: if code == ErrorCode::None { partition.leader } else { -1 },
+            leader_epoch: partition.leader_epoch,
+            replica_nodes: partition.replicas.clone(),
+            isr_nodes: partition.isr.clone(),
+            offline_replicas: offline_replicas(&image.cluster, partition, listener),
+            ..Default::default()
+        }
+    };
+    MetadataResponseTopic {
+        name: Some(topic.name.to_string()),
+        topic_id: topic.id,
+        is_internal: is_internal_topic(&topic.name),
+        partitions: topic.partitions.iter().map(partition).collect(),
+        ..Default::default()
+    }
+}
+
+fn is_reachable(cluster: &ClusterImage, node: NodeId, listener: &str) -> bool {
+    cluster.is_alive(node) && cluster.endpoint(node, listener).is_some()
+}
+
+/// The replicas whose broker cannot be reached through `listener`, or whose log directory is offline.
+pub(in crate::api) fn offline_replicas(
+    cluster: &ClusterImage,
+    partition: &PartitionRegistration,
+    listener: &str,
+) -> Vec<NodeId> {
+    let has_directory = |node| {
+        let directory = partition.directory(node);
+        let broker = cluster.broker(node);
+        broker.zip(directory).is_some_and(|(broker, directory)| broker.has_online_dir(directory))
+    };
+    let is_online = |node: &NodeId| is_reachable(cluster, *node, listener) && has_directory(*node);
+    partition.replicas.iter().copied().filter(|node| !is_online(node)).collect()
+}
+
+/// The error for a partition's leader, by the client's version and listener.
+fn leader_code(
+    cluster: &ClusterImage,
+    leader: Option<NodeId>,
+    listener: &str,
+    version: i16,
+) -> ErrorCode {
+    match leader {
+        Some(leader) if is_reachable(cluster, leader, listener) => ErrorCode::None,
+        Some(leader) if cluster.is_alive(leader) && version >= LISTENER_ERROR_SINCE => {
+            ErrorCode::ListenerNotFound
+        }
+        _ => ErrorCode::LeaderNotAvailable,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metadata::cluster::{BrokerRegistration, Endpoint};
+
+    #[test]
+    fn a_replica_is_offline_with_its_broker_or_its_log_directory() {
+        let mut cluster = ClusterImage::default();
+        for id in 1..=3 {
+            let listeners = vec![Endpoint { name: "HERE".to_owned(), ..Default::default() }];
+            let (log_dirs, fenced) = (vec![Uuid::from_bytes([1; 16])], id == 3);
+            let broker =
+                BrokerRegistration { id, listeners, log_dirs, fenced, ..Default::default() };
+            cluster.brokers.insert(id, broker.into());
+        }
+        let partition = PartitionRegistration {
+            replicas: vec![1, 2, 3, 4],
+            directories: [1, 2, 1, 1].map(|id| Uuid::from_bytes([id; 16])).to_vec(),
+            ..Default::default()
+        };
+        assert_eq!(offline_replicas(&cluster, &partition, "HERE"), [2, 3, 4]);
+        assert_eq!(offline_replicas(&cluster, &partition, "THERE"), [1, 2, 3, 4]);
+    }
+
+    #[test]
+    fn old_clients_do_not_know_the_error_of_listeners() {
+        let mut cluster = ClusterImage::default();
+        let here = Endpoint { name: "HERE".to_owned(), ..Default::default() };
+        let broker = BrokerRegistration { id: 1, listeners: vec![here], ..Default::default() };
+        cluster.brokers.insert(1, broker.into());
+        let code = |leader, listener, version| leader_code(&cluster, leader, listener, version);
+        assert_eq!(code(Some(1), "HERE", 0), ErrorCode::None);
+        assert_eq!(code(Some(1), "THERE", 5), ErrorCode::LeaderNotAvailable);
+        assert_eq!(code(Some(1), "THERE", 6), ErrorCode::ListenerNotFound);
+        assert_eq!(code(Some(2), "HERE", 13), ErrorCode::LeaderNotAvailable);
+        assert_eq!(code(None, "HERE", 13), ErrorCode::LeaderNotAvailable);
+    }
+}

@@ -1,0 +1,59 @@
+//! OffsetCommit (8), versions 2-10: stores the offsets of a group.
+//!
+//! v2-4 have a retention time, which is stored with the offsets; v6 leader epochs (KIP-320); v7 static members
+//! (KIP-345); v9 members of KIP-848 groups, and GROUP_ID_NOT_FOUND; v10 topic ids (KIP-848). Partitions that do not
+//! exist get an error, and the others are committed.
+//!
+//! All errors are reported for each partition, even if the whole request is refused: UNKNOWN_MEMBER_ID,
+//! ILLEGAL_GENERATION (in KIP-848 groups STALE_MEMBER_EPOCH), FENCED_INSTANCE_ID and REBALANCE_IN_PROGRESS, which tell
+//! a consumer that it has lost its partitions; OFFSET_METADATA_TOO_LARGE; NOT_COORDINATOR and
+//! COORDINATOR_LOAD_IN_PROGRESS. The response is sent when the records are committed.
+
+use crate::api::context::Call;
+use crate::api::permissions::{self, Permission};
+use crate::error::ErrorCode;
+use crate::group::commit_messages::{CommitRequest, CommitResponse};
+use crate::group::request::{GroupReply, GroupRequest};
+use crate::wire::messages::offset_commit::{OffsetCommitRequest, OffsetCommitResponse};
+
+pub(crate) async fn handle(call: Call, mut request: OffsetCommitRequest) -> OffsetCommitResponse {
+    if let Err(code) = call.check(&permissions::OFFSET_COMMIT, &request.group_id) {
+        return request.refused(code);
+    }
+    let has_ids = call.version >= 10;
+    let mut response =
+        remove_refused(&call, &mut request, &permissions::OFFSET_COMMIT_TOPIC, has_ids);
+    if request.topics.is_empty() {
+        return response;
+    }
+    let group_id = request.group_id.clone();
+    let otherwise = request.refused(ErrorCode::UnknownServerError);
+    let asked = GroupRequest::CommitOffsets { request, version: call.version };
+    response.merge(match call.context.groups.ask(&group_id, asked).await {
+        Ok(GroupReply::CommitOffsets(committed)) => committed,
+        Ok(_) => otherwise,
+        Err(code) => otherwise.with_code(code),
+    });
+    response
+}
+
+/// Removes partitions that do not exist or may not be read, and returns their errors. The other topics get both their
+/// name and their id. `has_ids` says by which of the two the request names them.
+pub(in crate::api) fn remove_refused<R: CommitRequest>(
+    call: &Call,
+    request: &mut R,
+    permission: &Permission,
+    has_ids: bool,
+) -> R::Response {
+    let image = call.context.image();
+    request.remove_refused(|name, id| {
+        if has_ids {
+            *name = image.topics.by_id(*id).ok_or(ErrorCode::UnknownTopicId)?.name.as_ref().into();
+        }
+        call.check(permission, name)?;
+        let topic = image.topics.by_name(name).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+        // Set even if the client uses names: the id distinguishes the topic from a later one with the same name.
+        *id = topic.id;
+        Ok(&**topic)
+    })
+}

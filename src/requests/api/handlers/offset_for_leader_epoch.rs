@@ -1,0 +1,65 @@
+//! OffsetForLeaderEpoch (23), versions 2–4: returns the end offset of a leader epoch, so that a client can detect a
+//! truncated log (KIP-320).
+//!
+//! A consumer sends it after a change of leaders. If the epoch of its last record ended before its position, those
+//! records were truncated, and it goes back, resets or fails, as configured. −1 for both values: the epoch is older
+//! than the log. FENCED_LEADER_EPOCH and UNKNOWN_LEADER_EPOCH: `current_leader_epoch` shows that the client's or this
+//! node's metadata is old.
+
+use crate::api::context::Call;
+use crate::api::permissions;
+use crate::error::ErrorCode;
+use crate::types::{LeaderEpoch, Offset, TopicIdPartition, Uuid};
+use crate::wire::messages::offset_for_leader_epoch::{
+    EpochEndOffset, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
+    OffsetForLeaderTopicResult,
+};
+
+pub(crate) async fn handle(
+    call: Call,
+    request: OffsetForLeaderEpochRequest,
+) -> OffsetForLeaderEpochResponse {
+    let mut response = OffsetForLeaderEpochResponse::default();
+    let is_node = call.may_cluster(&permissions::EPOCH_END_AS_FOLLOWER);
+    for topic in request.topics {
+        let granted = match is_node {
+            true => Ok(()),
+            false => call.check(&permissions::EPOCH_END, &topic.topic),
+        };
+        let topic_id = call.context.image().topics.id(&topic.topic).unwrap_or(Uuid::ZERO);
+        let mut partitions = Vec::with_capacity(topic.partitions.len());
+        for wanted in topic.partitions {
+            let id = TopicIdPartition { topic_id, partition: wanted.partition };
+            let found = match granted {
+                Ok(()) => find(&call, id, wanted.current_leader_epoch, wanted.leader_epoch).await,
+                Err(code) => Err(code),
+            };
+            let (leader_epoch, end_offset) = *found.as_ref().unwrap_or(&(-1, -1));
+            partitions.push(EpochEndOffset {
+                error_code: found.err().unwrap_or(ErrorCode::None).code(),
+                partition: wanted.partition,
+                leader_epoch,
+                end_offset,
+                ..Default::default()
+            });
+        }
+        response.topics.push(OffsetForLeaderTopicResult {
+            topic: topic.topic,
+            partitions,
+            ..Default::default()
+        });
+    }
+    response
+}
+
+async fn find(
+    call: &Call,
+    id: TopicIdPartition,
+    believed: LeaderEpoch,
+    epoch: LeaderEpoch,
+) -> Result<(LeaderEpoch, Offset), ErrorCode> {
+    let replica = call.context.replica(&id)?;
+    replica.check_leader(believed)?;
+    let view = replica.view().await?;
+    Ok(view.end_offset_for_epoch(epoch).unwrap_or((-1, -1)))
+}

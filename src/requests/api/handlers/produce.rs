@@ -1,0 +1,554 @@
+//! Produce (0), versions 3–13.
+//!
+//! The batches are checked here, on the connection's thread, and passed to their partitions before the request is
+//! answered. So requests of one connection follow each other without waiting. Each partition gets its own result. v5
+//! log start offset; v8 record errors (KIP-467); v10 the current leader (KIP-951); v13 topic ids (KIP-516).
+//!
+//! Better than Kafka on purpose: null records are refused with `INVALID_RECORD` instead of silence, and a leader makes
+//! sure that it still leads before it refuses a sequence number, which ends a producer.
+//!
+//! The checks, in order, with the error of each. A partition gets the first that fails:
+//!
+//! ```text
+//! who writes in a transaction may do so      TRANSACTIONAL_ID_AUTHORIZATION_FAILED
+//! all its batches are one producer's         INVALID_PRODUCER_ID_MAPPING
+//! the topic may be written to                TOPIC_AUTHORIZATION_FAILED
+//! its replica is on this node                UNKNOWN_TOPIC_ID, UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER
+//! one batch, of format 2; zstd since v7      INVALID_RECORD, UNSUPPORTED_COMPRESSION_TYPE
+//! acks are −1, 0 or 1                        INVALID_REQUIRED_ACKS
+//! the topic is not the cluster's own         INVALID_TOPIC_EXCEPTION
+//! this node leads                            NOT_LEADER_OR_FOLLOWER, KAFKA_STORAGE_ERROR
+//! enough replicas are in sync (acks −1)      NOT_ENOUGH_REPLICAS
+//! the batch and its records                  CORRUPT_MESSAGE, INVALID_RECORD, INVALID_TIMESTAMP, MESSAGE_TOO_LARGE …
+//! the partition takes it now                 REQUEST_TIMED_OUT, NOT_LEADER_OR_FOLLOWER
+//! its producer's state, in the partition     OUT_OF_ORDER_SEQUENCE_NUMBER, INVALID_PRODUCER_EPOCH, INVALID_TXN_STATE …
+//! ```
+//!
+//! A batch that was written before (with the same producer, epoch and sequence numbers) is no error: the response has
+//! its offset. With `acks=all` the response waits for all replicas in sync: after `timeout.ms` of the request the error
+//! is REQUEST_TIMED_OUT, and NOT_ENOUGH_REPLICAS_AFTER_APPEND if too few are left in sync. With 0 there is no response,
+//! and an error closes the connection.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use smallvec::SmallVec;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use super::produce_answer::ProduceAnswer;
+use crate::api::answer::{Answer, Pending};
+use crate::api::context::{Call, Head};
+use crate::api::deadline;
+use crate::api::table::decode;
+use crate::api::time_slice::TimeSlice;
+use crate::api::verification::{Supports, add_or_verify_with_retries, sends_message};
+use crate::api::{Refusal, frame, framed, permissions};
+use crate::error::{ApiError, ErrorCode};
+use crate::log::producers::{Beginning, Voucher};
+use crate::metadata::Image;
+use crate::partition::append::{Acks, Append, AppendResult, Appended, Transactional, Verified};
+use crate::partition::replica::Replica;
+use crate::quota::Kind;
+use crate::types::{METADATA_TOPIC, NONE, TopicIdPartition, Uuid, is_internal_topic};
+use crate::wire::codec::{Reader, Text};
+use crate::wire::messages::produce::{
+    BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceData,
+    PartitionProduceResponse, ProduceRequest, ProduceResponse, TopicProduceData,
+    TopicProduceResponse,
+};
+use crate::wire::records::{self, BatchHeader, Rejected};
+
+/// The state of one partition's part of the request.
+enum Started {
+    /// Not started yet, because the time slice was over. With the outcome of the topic's permission check.
+    Later(Box<(PartitionProduceData, Result<(), ErrorCode>)>),
+    /// Passed to the partition, which replies when the batch is written.
+    Sent { index: i32, replica: Arc<Replica>, answer: oneshot::Receiver<AppendResult> },
+    /// Written.
+    Appended(i32, Appended),
+    /// Refused, here or by the partition.
+    Refused(Box<PartitionProduceResponse>),
+}
+
+impl Started {
+    /// Waits for the partition's reply, and for other replicas at most until `deadline`. True if the batch is written.
+    ///
+    /// `is_sure` turns false when this node cannot make sure that it still leads a partition. That may take seconds, so
+    /// it is not tried again for the other partitions of the request.
+    async fn wait(&mut self, deadline: Instant, is_sure: &mut bool) -> bool {
+        if let Self::Sent { index, replica, answer } = self {
+            // A single replica answers in time, or waits for room on the disk.
+            let answer = match replica.is_alone() {
+                true => answer.await,
+                false => deadline::until(deadline, answer)
+                    .await
+                    .unwrap_or_else(|| Ok(Err(ErrorCode::RequestTimedOut.into()))),
+            };
+            let mut result = answer.unwrap_or(Err(ErrorCode::NotLeaderOrFollower.into()));
+            if let Err(error) = &result
+                && error.code == ErrorCode::OutOfOrderSequenceNumber
+            {
+                *is_sure = *is_sure && replica.still_leads().await;
+                if !*is_sure {
+                    // A former leader lacks the batches that its successor has taken.
+                    result = Err(ErrorCode::NotLeaderOrFollower.into());
+                }
+            }
+            *self = match result {
+                Ok(appended) => Self::Appended(*index, appended),
+                Err(error) => Self::Refused(Box::new(failure(*index, replica, error))),
+            };
+        }
+        matches!(self, Self::Appended(..))
+    }
+}
+
+struct StartedTopic {
+    /// The name in the request; none if the request names topics by id.
+    name: Text,
+    topic_id: Uuid,
+    partitions: SmallVec<[Started; 1]>,
+}
+
+/// The terms of the whole request.
+#[derive(Clone, Copy)]
+struct Terms<'a> {
+    /// The number of replicas that must have the records: −1 all in-sync replicas, 1 the leader, 0 none.
+    acks: i16,
+    /// The transactional id, if a batch is in a transaction.
+    transactional_id: Option<&'a Arc<str>>,
+    /// An error that applies to all partitions.
+    granted: Result<(), ErrorCode>,
+}
+
+/// Starts a produce request.
+pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
+    let bytes = reader.remaining();
+    let mut request: ProduceRequest = decode(&call, reader)?;
+    // Charged before the next request is read, so that requests in a row cannot all exceed the quota.
+    let throttle_ms = call.charge(Kind::Produce, bytes as f64);
+    let image = call.context.image.load();
+    let acks = request.acks;
+    let timeout_ms = u64::try_from(request.timeout_ms).unwrap_or(0);
+    let deadline = Instant::now() + Duration::from_millis(timeout_ms);
+    let id: Option<Arc<str>> = request.transactional_id.as_deref().map(Into::into);
+    let granted = check_transaction(&call, id.as_deref(), &request);
+    let terms = Terms { acks, transactional_id: id.as_ref(), granted };
+    // All partitions get their batch before any reply is awaited. So they write at the same time, and the batches of
+    // the next request come behind these in every inbox.
+    let (mut topics, mut slice) = (SmallVec::new(), TimeSlice::default());
+    for topic in request.topic_data.iter_mut() {
+        topics.push(start_topic(&call, &image, terms, topic, &mut slice));
+    }
+    let is_long = slice.is_over();
+    if is_long {
+        // The next request must not overtake this one.
+        call.session.is_long.store(true, Ordering::Relaxed);
+    }
+    Ok(Box::pin(async move {
+        if is_long {
+            start_late(&call, acks, id.as_ref(), &mut topics).await;
+        }
+        let (mut all_appended, mut is_sure) = (true, true);
+        for started in topics.iter_mut().flat_map(|topic| topic.partitions.iter_mut()) {
+            all_appended &= started.wait(deadline, &mut is_sure).await;
+        }
+        if acks == 0 {
+            // There is no response with `acks=0`. An error can only be reported by closing the connection.
+            return if all_appended { Answer::Nothing } else { Answer::Close };
+        }
+        let throttle_ms = throttle_ms.max(call.charge_time());
+        let throttle_time_ms = i32::try_from(throttle_ms).unwrap_or(i32::MAX);
+        if all_appended {
+            success(call.head(), &topics, throttle_time_ms)
+        } else {
+            let mut response = response(topics, throttle_time_ms);
+            tell_leaders(&call, &mut response);
+            frame::<ProduceRequest>(call.head(), &response)
+        }
+    }))
+}
+
+/// Checks the permission for the transaction of the batches, if any, and that they have one producer. Invalid batches
+/// are refused later.
+fn check_transaction(
+    call: &Call,
+    id: Option<&str>,
+    request: &ProduceRequest,
+) -> Result<(), ErrorCode> {
+    let partitions = request.topic_data.iter().flat_map(|topic| topic.partition_data.iter());
+    let batches =
+        partitions.filter_map(|partition| partition.records.as_deref()).filter_map(|records| {
+            match BatchHeader::parse(records) {
+                Ok(Some(header)) if header.is_transactional() => Some(header),
+                _ => None,
+            }
+        });
+    let (mut any, mut producer) = (false, None);
+    for header in batches {
+        if !any {
+            let ask = &permissions::PRODUCE_TRANSACTION;
+            call.check(ask, id.ok_or(ask.error)?)?;
+            any = true;
+        }
+        let this = (header.producer_id, header.producer_epoch);
+        if header.has_producer_id() && *producer.get_or_insert(this) != this {
+            return Err(ErrorCode::InvalidProducerIdMapping);
+        }
+    }
+    Ok(())
+}
+
+fn start_topic(
+    call: &Call,
+    image: &Image,
+    mut terms: Terms<'_>,
+    topic: &mut TopicProduceData,
+    slice: &mut TimeSlice,
+) -> StartedTopic {
+    let by_id = call.version >= 13;
+    let (name, topic_id) = if by_id {
+        (image.topics.name(topic.topic_id).map_or("", |name| name), topic.topic_id)
+    } else {
+        let name = topic.name.as_str();
+        (name, image.topics.id(name).unwrap_or(Uuid::ZERO))
+    };
+    let named = !name.is_empty() || !by_id;
+    if named && !call.may_all(&permissions::PRODUCE, name, topic.partition_data.len()) {
+        terms.granted = terms.granted.and(Err(permissions::PRODUCE.error));
+    }
+    let mut partitions = SmallVec::new();
+    for data in topic.partition_data.iter_mut() {
+        partitions.push(if slice.ends() {
+            Started::Later(Box::new((std::mem::take(data), terms.granted)))
+        } else {
+            start_partition(call, name, topic_id, terms, data)
+        });
+    }
+    StartedTopic { name: std::mem::take(&mut topic.name), topic_id, partitions }
+}
+
+/// Starts the partitions that did not fit into the first time slice, one slice after the other.
+async fn start_late(
+    call: &Call,
+    acks: i16,
+    transactional_id: Option<&Arc<str>>,
+    topics: &mut [StartedTopic],
+) {
+    let mut slice = TimeSlice::default();
+    for StartedTopic { name, topic_id, partitions } in topics.iter_mut() {
+        let image = call.context.image.load_full();
+        let name = if call.version >= 13 {
+            image.topics.name(*topic_id).map_or("", |name| name)
+        } else {
+            name.as_str()
+        };
+        for started in partitions.iter_mut() {
+            let Started::Later(later) = started else { continue };
+            let (data, granted) = &mut **later;
+            let terms = Terms { acks, transactional_id, granted: *granted };
+            *started = start_partition(call, name, *topic_id, terms, data);
+            slice.pause_at_end().await;
+        }
+    }
+}
+
+fn start_partition(
+    call: &Call,
+    name: &str,
+    topic_id: Uuid,
+    terms: Terms<'_>,
+    data: &mut PartitionProduceData,
+) -> Started {
+    let index = data.index;
+    match try_start(call, name, topic_id, terms, data) {
+        Ok((replica, answer)) => Started::Sent { index, replica, answer },
+        Err((replica, rejected)) => {
+            Started::Refused(Box::new(rejection(index, replica.as_deref(), rejected)))
+        }
+    }
+}
+
+type Refused = (Option<Arc<Replica>>, Rejected);
+
+fn refused(replica: Option<&Arc<Replica>>, code: ErrorCode) -> Refused {
+    (
+        replica.cloned(),
+        Rejected {
+            code,
+            message: code.message().to_owned(),
+            record_errors: Vec::new(),
+            fault: None,
+        },
+    )
+}
+
+fn try_start(
+    call: &Call,
+    name: &str,
+    topic_id: Uuid,
+    terms: Terms<'_>,
+    data: &mut PartitionProduceData,
+) -> Result<(Arc<Replica>, oneshot::Receiver<AppendResult>), Refused> {
+    terms.granted.map_err(|code| refused(None, code))?;
+    let records = data.records.take().unwrap_or_default();
+    let unknown = if call.version >= 13 {
+        ErrorCode::UnknownTopicId
+    } else {
+        ErrorCode::UnknownTopicOrPartition
+    };
+    let id = TopicIdPartition { topic_id, partition: data.index };
+    let replica = call.context.replica(&id).map_err(|code| match code {
+        ErrorCode::UnknownTopicOrPartition if name.is_empty() => refused(None, unknown),
+        code => refused(None, code),
+    })?;
+    records::check_request(&records, call.version).map_err(|rejected| (None, rejected))?;
+    if !matches!(terms.acks, -1..=1) {
+        return Err(refused(None, ErrorCode::InvalidRequiredAcks));
+    }
+    if is_internal_topic(name) || name == METADATA_TOPIC {
+        return Err(refused(None, ErrorCode::InvalidTopicException));
+    }
+    replica.check_leader(NONE).map_err(|code| refused(Some(&replica), code))?;
+    if terms.acks == -1 && !replica.has_enough_in_sync() {
+        return Err(refused(Some(&replica), ErrorCode::NotEnoughReplicas));
+    }
+    // Decompresses and checks the records on this thread, so that the partition's actor only assigns offsets and
+    // writes.
+    let settings = replica.settings();
+    let options = settings.check_options(name, data.index, call.context.clock.now());
+    let bytes = records.len();
+    let checked = records::check(records, &options).map_err(|rejected| {
+        replica.traffic().records_refused(bytes, is_failure(rejected.code));
+        if let Some(fault) = rejected.fault {
+            call.context.metrics.topics.refused(fault);
+        }
+        (None, rejected)
+    })?;
+    let (bytes, count) = (checked.bytes.len(), checked.header.records_count);
+    if checked.is_converted {
+        replica.traffic().converted(count);
+    }
+    let (reply, answer) = oneshot::channel();
+    let mut append = Append::from_client(checked.bytes, reply);
+    if terms.acks != -1 {
+        append.acks = Acks::Leader;
+    }
+    if let Some(id) = terms.transactional_id.filter(|_| checked.header.is_transactional()) {
+        verify(call, id, &replica, &checked.header, &mut append);
+    }
+    replica.append(append).map_err(|code| refused(Some(&replica), code))?;
+    replica.traffic().records_in(bytes, count);
+    Ok((replica, answer))
+}
+
+/// How the partition asks the coordinator if the batch begins a transaction (KIP-890).
+fn verify(
+    call: &Call,
+    id: &Arc<str>,
+    replica: &Replica,
+    header: &BatchHeader,
+    append: &mut Append,
+) {
+    let supports = Supports::in_produce(call.version);
+    let enabled = call.context.config.load().transaction_partition_verification_enable();
+    if !enabled {
+        append.voucher = Voucher::Waived;
+    }
+    if !header.has_producer_id() || !enabled && !supports.add_partition() {
+        return;
+    }
+    let beginning = Beginning {
+        producer_id: header.producer_id,
+        producer_epoch: header.producer_epoch,
+        base_sequence: header.base_sequence,
+        supports_epoch_bump: supports.add_partition(),
+    };
+    let (context, id, name) = (call.context.clone(), id.clone(), replica.name.clone());
+    let verify = Box::new(move |ended_by| -> Verified {
+        Box::pin(async move {
+            add_or_verify_with_retries(&context, &id, &beginning, name, supports, ended_by).await
+        })
+    });
+    append.transaction = Some(Box::new(Transactional { beginning, verify }));
+}
+
+/// Whether Kafka's metrics count the error as a failed append. Errors that clients handle by themselves do not count.
+fn is_failure(code: ErrorCode) -> bool {
+    !matches!(
+        code,
+        ErrorCode::MessageTooLarge
+            | ErrorCode::RecordListTooLarge
+            | ErrorCode::CorruptMessage
+            | ErrorCode::NotLeaderOrFollower
+            | ErrorCode::UnknownTopicOrPartition
+            | ErrorCode::KafkaStorageError
+    )
+}
+
+/// The response if all partitions were written: only offsets.
+fn success(head: Head, topics: &[StartedTopic], throttle_time_ms: i32) -> Answer {
+    let encode = || {
+        let mut answer = ProduceAnswer::begin(head, topics.len())?;
+        for StartedTopic { name, topic_id, partitions } in topics.iter() {
+            answer.topic(name, *topic_id, partitions.len())?;
+            for partition in partitions.iter() {
+                if let Started::Appended(index, appended) = partition {
+                    answer.partition(*index, appended);
+                }
+            }
+            answer.end_topic();
+        }
+        Ok(answer.end(throttle_time_ms))
+    };
+    framed::<ProduceRequest>(head, encode())
+}
+
+/// The response if a partition has failed.
+fn response(topics: SmallVec<[StartedTopic; 1]>, throttle_time_ms: i32) -> ProduceResponse {
+    let partition = |started| match started {
+        Started::Appended(index, appended) => PartitionProduceResponse {
+            index,
+            base_offset: appended.base_offset,
+            log_append_time_ms: appended.append_time,
+            log_start_offset: appended.log_start_offset,
+            ..Default::default()
+        },
+        Started::Refused(response) => *response,
+        // None is left once all replies have arrived.
+        Started::Sent { index, replica, .. } => {
+            failure(index, &replica, ErrorCode::NotLeaderOrFollower.into())
+        }
+        Started::Later(later) => {
+            let (_, rejected) = refused(None, ErrorCode::NotLeaderOrFollower);
+            rejection(later.0.index, None, rejected)
+        }
+    };
+    let topic = |StartedTopic { name, topic_id, partitions }| TopicProduceResponse {
+        name,
+        topic_id,
+        partition_responses: partitions.into_iter().map(partition).collect(),
+        ..Default::default()
+    };
+    let responses = topics.into_iter().map(topic).collect();
+    ProduceResponse { responses, throttle_time_ms, ..Default::default() }
+}
+
+fn failure(index: i32, replica: &Replica, error: ApiError) -> PartitionProduceResponse {
+    PartitionProduceResponse {
+        index,
+        error_code: error.code.code(),
+        base_offset: -1,
+        current_leader: current_leader(error.code, Some(replica)),
+        error_message: if sends_message(&error) { error.message } else { None },
+        ..Default::default()
+    }
+}
+
+fn rejection(
+    index: i32,
+    replica: Option<&Replica>,
+    rejected: Rejected,
+) -> PartitionProduceResponse {
+    let error_message = rejected.client_message().map(str::to_owned);
+    let told = |error: records::RecordError| BatchIndexAndErrorMessage {
+        batch_index: error.batch_index,
+        batch_index_error_message: Some(error.message),
+        ..Default::default()
+    };
+    PartitionProduceResponse {
+        index,
+        error_code: rejected.code.code(),
+        error_message,
+        record_errors: rejected.record_errors.into_iter().map(told).collect(),
+        base_offset: -1,
+        current_leader: current_leader(rejected.code, replica),
+        ..Default::default()
+    }
+}
+
+/// The current leader (KIP-951), for errors that are due to asking another node.
+fn current_leader(code: ErrorCode, replica: Option<&Replica>) -> LeaderIdAndEpoch {
+    match (code, replica) {
+        (ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch, Some(replica)) => {
+            LeaderIdAndEpoch {
+                leader_id: replica.leader(),
+                leader_epoch: replica.leader_epoch(),
+                ..Default::default()
+            }
+        }
+        _ => LeaderIdAndEpoch::default(),
+    }
+}
+
+/// Adds the addresses of the current leaders, since version 10.
+fn tell_leaders(call: &Call, response: &mut ProduceResponse) {
+    if call.version >= 10 {
+        add_registered_leaders(&call.context.image.load(), response);
+        response.node_endpoints = node_endpoints(call, response);
+        return;
+    }
+    for partition in response.responses.iter_mut().flat_map(|topic| &mut topic.partition_responses)
+    {
+        partition.current_leader = LeaderIdAndEpoch::default();
+    }
+}
+
+/// Adds the leaders of partitions that this node has no replica of, for example after a move. The metadata has them.
+fn add_registered_leaders(image: &Image, response: &mut ProduceResponse) {
+    for topic in &mut response.responses {
+        for partition in &mut topic.partition_responses {
+            let leader = &mut partition.current_leader;
+            if partition.error_code == ErrorCode::NotLeaderOrFollower.code()
+                && leader.leader_epoch == NONE
+                && let Some(known) = image.topics.partition_by_id(topic.topic_id, partition.index)
+            {
+                (leader.leader_id, leader.leader_epoch) = (known.leader, known.leader_epoch);
+            }
+        }
+    }
+}
+
+fn node_endpoints(call: &Call, response: &ProduceResponse) -> Vec<NodeEndpoint> {
+    let mut leaders: Vec<i32> = response
+        .responses
+        .iter()
+        .flat_map(|topic| &topic.partition_responses)
+        .map(|partition| partition.current_leader.leader_id)
+        .filter(|leader| *leader >= 0)
+        .collect();
+    leaders.sort_unstable();
+    leaders.dedup();
+    let image = call.context.image.load();
+    let endpoint = |node_id| {
+        let (host, port, rack) = call.way_to(&image, node_id)?;
+        Some(NodeEndpoint { node_id, host, port, rack, ..Default::default() })
+    };
+    leaders.into_iter().filter_map(endpoint).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::partition::testing::{lead_with_follower, replica};
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_waits_for_silent_followers_only_once() {
+        let replica = replica();
+        lead_with_follower(&replica, 3);
+        let (begun, mut is_sure) = (Instant::now(), true);
+        for index in 0..5 {
+            let (reply, answer) = oneshot::channel();
+            reply.send(Err(ErrorCode::OutOfOrderSequenceNumber.into())).unwrap();
+            let mut started = Started::Sent { index, replica: replica.clone(), answer };
+            assert!(!started.wait(begun, &mut is_sure).await);
+            let Started::Refused(response) = started else {
+                panic!("the partition has refused it")
+            };
+            assert_eq!(response.error_code, ErrorCode::NotLeaderOrFollower.code());
+        }
+        assert!(begun.elapsed() < Duration::from_secs(5));
+    }
+}

@@ -1,0 +1,43 @@
+//! RemoveRaftVoter (81), version 0: removes a controller from the voters of the metadata quorum (KIP-853).
+//!
+//! The leader may be removed, too: it goes on until that is committed, and has another one elected.
+//!
+//! Errors: VOTER_NOT_FOUND for one that is no voter, has another directory, or is the only one;
+//! INCONSISTENT_CLUSTER_ID, INVALID_REQUEST, UNSUPPORTED_VERSION, REQUEST_TIMED_OUT and NOT_LEADER_OR_FOLLOWER as for
+//! AddRaftVoter.
+
+use crate::api::context::Call;
+use crate::api::permissions;
+use crate::api::quorum::{change_voters, check_cluster_id};
+use crate::error::{ApiError, ErrorCode};
+use crate::raft::machine::step::VoterChange;
+use crate::raft::voters::ReplicaKey;
+use crate::wire::messages::remove_raft_voter::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
+
+pub(crate) async fn handle(call: Call, request: RemoveRaftVoterRequest) -> RemoveRaftVoterResponse {
+    let change = match asked(&call, &request) {
+        Ok(change) => change,
+        Err(error) => return answer(Err(error)),
+    };
+    let changed = change_voters(&call, &request, change, answer).await;
+    changed.unwrap_or_else(|code| answer(Err(code.into())))
+}
+
+fn answer(outcome: Result<(), ApiError>) -> RemoveRaftVoterResponse {
+    let error = outcome.err();
+    RemoveRaftVoterResponse {
+        error_code: error.as_ref().map_or(0, |error| error.code.code()),
+        error_message: error.map(|error| error.text().to_owned()),
+        ..Default::default()
+    }
+}
+
+fn asked(call: &Call, request: &RemoveRaftVoterRequest) -> Result<VoterChange, ApiError> {
+    call.check_whole(&permissions::REMOVE_RAFT_VOTER)?;
+    check_cluster_id(&call.context, request.cluster_id.as_deref())?;
+    if request.voter_id < 0 || request.voter_directory_id.is_zero() {
+        let why = "Remove voter request didn't include a valid voter";
+        return Err(ApiError::new(ErrorCode::InvalidRequest, why));
+    }
+    Ok(VoterChange::Remove(ReplicaKey::new(request.voter_id, request.voter_directory_id)))
+}

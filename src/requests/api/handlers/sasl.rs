@@ -1,0 +1,178 @@
+//! SaslHandshake (17), versions 0 and 1, and SaslAuthenticate (36), versions 0–2: the login of a client.
+//!
+//! SaslHandshake chooses a mechanism. Then the mechanism's messages follow: in SaslAuthenticate requests, or after
+//! version 0 as bare frames. A refusal comes after `connection.failed.authentication.delay.ms` and ends the connection.
+//! It does not tell an unknown user from a wrong password; the log does. A client that should try again with the same
+//! credentials gets no answer, only the end of the connection.
+//!
+//! Errors: UNSUPPORTED_SASL_MECHANISM, with the names of those that the listener has; ILLEGAL_SASL_STATE, also on
+//! listeners without SASL; SASL_AUTHENTICATION_FAILED.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use tokio::time::Instant;
+
+use crate::api::answer::{Answer, Outgoing, Pending};
+use crate::api::authentication::Progress;
+use crate::api::context::{Call, Context, Session};
+use crate::api::measured::Measured;
+use crate::api::table::decode;
+use crate::api::{Refusal, frame};
+use crate::audit::Event;
+use crate::error::ErrorCode;
+use crate::metrics::ApiSlot;
+use crate::sasl::Mechanism;
+use crate::security::listener::FAILURE_DELAY_DEFAULT;
+use crate::security::users::UsersOf;
+use crate::security::vocabulary::OnOneLine;
+use crate::wire::api_key::ApiKey;
+use crate::wire::codec::Reader;
+use crate::wire::messages::sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenticateResponse};
+use crate::wire::messages::sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
+
+/// Chooses a mechanism.
+pub(crate) fn handshake(call: Call, reader: Reader) -> Result<Pending, Refusal> {
+    let request: SaslHandshakeRequest = decode(&call, reader)?;
+    let authentication = &call.session.authentication;
+    let begun = authentication.begin(&request.mechanism, call.version >= 1, Instant::now());
+    let response = SaslHandshakeResponse {
+        error_code: begun.err().unwrap_or(ErrorCode::None).code(),
+        mechanisms: authentication.mechanisms(),
+        ..Default::default()
+    };
+    let answer = frame::<SaslHandshakeRequest>(call.head(), &response);
+    // On a listener without SASL, and within a session, the client may go on.
+    let ends = begun.is_err() && !authentication.is_open(Instant::now());
+    Ok(Box::pin(std::future::ready(if ends { last(answer) } else { answer })))
+}
+
+/// Takes one message of the chosen mechanism.
+pub(crate) fn authenticate(call: Call, reader: Reader) -> Result<Pending, Refusal> {
+    let request: SaslAuthenticateRequest = decode(&call, reader)?;
+    let step = step(&call.context, &call.session, &request.auth_bytes);
+    Ok(Box::pin(async move {
+        let head = call.head();
+        let refused = |code: ErrorCode, message: String| {
+            let response = SaslAuthenticateResponse {
+                error_code: code.code(),
+                error_message: Some(message),
+                ..Default::default()
+            };
+            frame::<SaslAuthenticateRequest>(head, &response)
+        };
+        let (message, session_ms) = match step {
+            Ok(Progress::Continue(message)) => (message, 0),
+            Ok(Progress::Done { message, session_ms }) => (message, session_ms),
+            Ok(Progress::Failed(failure)) if failure.is_temporary => return Answer::Close,
+            Ok(Progress::Failed(failure)) => {
+                tokio::time::sleep(failure_delay(&call.session)).await;
+                return last(refused(ErrorCode::SaslAuthenticationFailed, failure.told));
+            }
+            Err(code) => {
+                let why = "SaslAuthenticate request received after successful authentication";
+                let answer = refused(code, why.to_owned());
+                let ends = !call.session.authentication.is_open(Instant::now());
+                return if ends { last(answer) } else { answer };
+            }
+        };
+        let response = SaslAuthenticateResponse {
+            auth_bytes: message.into(),
+            session_lifetime_ms: session_ms,
+            ..Default::default()
+        };
+        frame::<SaslAuthenticateRequest>(head, &response)
+    }))
+}
+
+/// Takes a message that is a frame by itself. There is no way to tell the client of an error but to close.
+pub(in crate::api) fn bare(
+    context: &Arc<Context>,
+    session: &Arc<Session>,
+    message: Bytes,
+    began: Instant,
+) -> Result<Measured, Refusal> {
+    let (step, delay) = (step(context, session, &message), failure_delay(session));
+    let answer: Pending = Box::pin(async move {
+        match step {
+            Ok(Progress::Continue(message) | Progress::Done { message, .. }) => {
+                let mut frame = BytesMut::with_capacity(4 + message.len());
+                frame.put_u32(u32::try_from(message.len()).unwrap_or(u32::MAX));
+                frame.put_slice(&message);
+                Answer::Frame(Outgoing::from(frame))
+            }
+            Ok(Progress::Failed(_)) | Err(_) => {
+                tokio::time::sleep(delay).await;
+                Answer::Close
+            }
+        }
+    });
+    let (key, is_controllers) = (ApiKey::SaslAuthenticate, session.is_controllers());
+    let slot = ApiSlot::new(key.code(), key.name(), is_controllers);
+    Ok(Measured::new(answer, slot, began, None))
+}
+
+fn step(context: &Context, session: &Session, message: &[u8]) -> Result<Progress, ErrorCode> {
+    let users = UsersOf { image: context.image(), now_ms: context.clock.now() };
+    let now = (Instant::now(), context.clock.now());
+    let (mechanism, progress) = session.authentication.step(message, &users, now)?;
+    log(session, mechanism, &progress);
+    record(context, session, mechanism, &progress);
+    match &progress {
+        Progress::Continue(_) => {}
+        Progress::Done { .. } => context.metrics.authentication.succeeded(&session.listener),
+        Progress::Failed(failure) if failure.is_temporary => {}
+        Progress::Failed(_) => context.metrics.authentication.failed(&session.listener),
+    }
+    Ok(progress)
+}
+
+/// Tells the audit log's topic of the end of a login.
+fn record(context: &Context, session: &Session, mechanism: Mechanism, progress: &Progress) {
+    let (is_allowed, reason) = match progress {
+        Progress::Continue(_) => return,
+        Progress::Done { .. } => (true, String::new()),
+        Progress::Failed(failure) => (false, failure.logged.clone()),
+    };
+    let Some(audit) = context.audit.as_ref().filter(|audit| audit.wants(is_allowed, "")) else {
+        return;
+    };
+    audit.record(Event {
+        timestamp: context.clock.now(),
+        node: context.node_id,
+        event: "authentication",
+        result: Event::result(is_allowed),
+        principal: if is_allowed { session.principal().as_str().to_owned() } else { String::new() },
+        host: session.host.clone(),
+        listener: session.listener.to_string(),
+        request: mechanism.name().to_owned(),
+        reason,
+        ..Event::default()
+    });
+}
+
+fn log(session: &Session, mechanism: Mechanism, progress: &Progress) {
+    let (listener, peer, mechanism) = (&session.listener, session.peer, mechanism.name());
+    match progress {
+        Progress::Continue(_) => {}
+        Progress::Done { .. } => {
+            let principal = OnOneLine(session.principal().as_str());
+            tracing::debug!(%listener, %peer, mechanism, %principal, "logged in");
+        }
+        Progress::Failed(failure) => {
+            tracing::info!(%listener, %peer, mechanism, why = failure.logged, "a login has failed");
+        }
+    }
+}
+
+fn failure_delay(session: &Session) -> Duration {
+    session.authentication.failure_delay().unwrap_or(FAILURE_DELAY_DEFAULT)
+}
+
+fn last(answer: Answer) -> Answer {
+    match answer {
+        Answer::Frame(outgoing) => Answer::Last(outgoing),
+        other => other,
+    }
+}

@@ -1,0 +1,231 @@
+//! ShareAcknowledge (79), versions 1-2: a member of a share group says what has become of records (KIP-932).
+//!
+//! v2 may renew the locks of records (KIP-1222). ShareFetch carries acknowledgements too, and uses [`apply`].
+//!
+//! Errors of the whole request: UNSUPPORTED_VERSION, INVALID_REQUEST, GROUP_AUTHORIZATION_FAILED,
+//! SHARE_SESSION_NOT_FOUND and INVALID_SHARE_SESSION_EPOCH. Errors of a partition: UNKNOWN_TOPIC_ID,
+//! TOPIC_AUTHORIZATION_FAILED, UNKNOWN_TOPIC_OR_PARTITION, INVALID_REQUEST for batches that make no sense,
+//! INVALID_RECORD_STATE for records that the member does not hold, NOT_LEADER_OR_FOLLOWER with the current leader, and
+//! errors of the share coordinator.
+
+use super::share_answer;
+use crate::api::context::Call;
+use crate::api::permissions;
+use crate::api::share_access::{self, Topics};
+use crate::api::share_end;
+use crate::api::share_session::Member;
+use crate::coordinator::together::together;
+use crate::error::ErrorCode;
+use crate::share_partition::partition::AcknowledgementBatch;
+use crate::types::TopicIdPartition;
+use crate::wire::messages::share_acknowledge::{
+    AcknowledgeTopic, LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareAcknowledgeRequest,
+    ShareAcknowledgeResponse, ShareAcknowledgeTopicResponse,
+};
+use crate::wire::messages::share_fetch;
+
+/// The epoch of the last request of a session.
+const FINAL_EPOCH: i32 = -1;
+/// The type that renews a lock.
+const RENEW: i8 = 4;
+/// The highest type before version 2.
+const REJECT: i8 = 3;
+/// So many partitions are acknowledged at once.
+const AT_ONCE: usize = 64;
+
+/// The acknowledgements for one partition.
+#[derive(Debug)]
+pub(in crate::api) struct Named {
+    pub(in crate::api) id: TopicIdPartition,
+    pub(in crate::api) batches: Vec<AcknowledgementBatch>,
+}
+
+/// The result of the acknowledgements for one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::api) struct Applied {
+    pub(in crate::api) id: TopicIdPartition,
+    pub(in crate::api) error: Option<ErrorCode>,
+}
+
+impl Applied {
+    pub(in crate::api) fn code(&self) -> i16 {
+        self.error.map_or(0, ErrorCode::code)
+    }
+
+    /// The error's text. As in Kafka, errors that clients can foresee have none.
+    pub(in crate::api) fn message(&self) -> Option<String> {
+        let told = self.error.filter(|error| *error == ErrorCode::InvalidRecordState)?;
+        Some(told.message().to_owned())
+    }
+}
+
+/// Handles a request.
+pub(in crate::api) async fn handle(
+    call: Call,
+    request: ShareAcknowledgeRequest,
+) -> ShareAcknowledgeResponse {
+    match acknowledge(&call, request).await {
+        Ok(response) => response,
+        Err(code) => ShareAcknowledgeResponse { error_code: code.code(), ..Default::default() },
+    }
+}
+
+async fn acknowledge(
+    call: &Call,
+    request: ShareAcknowledgeRequest,
+) -> Result<ShareAcknowledgeResponse, ErrorCode> {
+    let (group, id) = (request.group_id, request.member_id);
+    let member = share_access::member(call, &permissions::SHARE_ACKNOWLEDGE, group, id)?;
+    let epoch = request.share_session_epoch;
+    call.context.share_sessions.lock().acknowledge(&member, epoch)?;
+    let named: Vec<_> = request.topics.into_iter().flat_map(named).collect();
+    let partitions = named.iter().map(|named| named.id);
+    let topics = Topics::of(call, &permissions::SHARE_ACKNOWLEDGE_TOPIC, partitions);
+    let applied = apply(call, &member, &topics, request.is_renew_ack, named).await;
+    if epoch == FINAL_EPOCH {
+        share_end::end(&call.context, &member);
+    }
+    Ok(respond(call, &member, &applied))
+}
+
+fn named(topic: AcknowledgeTopic) -> impl Iterator<Item = Named> {
+    let topic_id = topic.topic_id;
+    topic.partitions.into_iter().map(move |partition| Named {
+        id: TopicIdPartition { topic_id, partition: partition.partition_index },
+        batches: partition.acknowledgement_batches.into_iter().map(Into::into).collect(),
+    })
+}
+
+fn respond(call: &Call, member: &Member, applied: &[Applied]) -> ShareAcknowledgeResponse {
+    let mut responses: Vec<ShareAcknowledgeTopicResponse> = Vec::new();
+    let mut leaders = share_answer::Leaders::default();
+    for applied in applied {
+        let partition = PartitionData {
+            partition_index: applied.id.partition,
+            error_code: applied.code(),
+            error_message: applied.message(),
+            current_leader: leader(leaders.of(call, applied.id, applied.error)),
+            ..Default::default()
+        };
+        match responses.last_mut().filter(|topic| topic.topic_id == applied.id.topic_id) {
+            Some(topic) => topic.partitions.push(partition),
+            None => responses.push(ShareAcknowledgeTopicResponse {
+                topic_id: applied.id.topic_id,
+                partitions: vec![partition],
+                ..Default::default()
+            }),
+        }
+    }
+    ShareAcknowledgeResponse {
+        acquisition_lock_timeout_ms: share_access::settings(call, member)
+            .record_lock_duration_ms
+            .value,
+        responses,
+        node_endpoints: leaders.endpoints(call).into_iter().map(endpoint).collect(),
+        ..Default::default()
+    }
+}
+
+fn leader(leader: share_fetch::LeaderIdAndEpoch) -> LeaderIdAndEpoch {
+    let (leader_id, leader_epoch) = (leader.leader_id, leader.leader_epoch);
+    LeaderIdAndEpoch { leader_id, leader_epoch, ..Default::default() }
+}
+
+fn endpoint(node: share_fetch::NodeEndpoint) -> NodeEndpoint {
+    let share_fetch::NodeEndpoint { node_id, host, port, rack, .. } = node;
+    NodeEndpoint { node_id, host, port, rack, ..Default::default() }
+}
+
+/// Applies acknowledgements, and waits until they are persisted. The results are sorted by topic.
+pub(in crate::api) async fn apply(
+    call: &Call,
+    member: &Member,
+    topics: &Topics,
+    is_renewal: bool,
+    mut named: Vec<Named>,
+) -> Vec<Applied> {
+    named.sort_by_key(|named| named.id);
+    let mut applied = Vec::with_capacity(named.len());
+    for some in named.chunks(AT_ONCE) {
+        let each = some.iter().map(async |named| {
+            let error = apply_one(call, member, topics, is_renewal, named).await.err();
+            Applied { id: named.id, error }
+        });
+        applied.append(&mut together(each).await);
+    }
+    applied
+}
+
+async fn apply_one(
+    call: &Call,
+    member: &Member,
+    topics: &Topics,
+    is_renewal: bool,
+    named: &Named,
+) -> Result<(), ErrorCode> {
+    if !topics.is_known(named.id.topic_id) {
+        return Err(ErrorCode::UnknownTopicId);
+    }
+    let type_max = if call.version >= 2 { RENEW } else { REJECT };
+    if !are_sound(&named.batches, type_max, is_renewal) {
+        return Err(ErrorCode::InvalidRequest);
+    }
+    topics.check(call, named.id)?;
+    if named.batches.is_empty() {
+        return Ok(());
+    }
+    let share = call.context.share_partitions.get(&member.group, named.id);
+    let share = share.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    share.acknowledge(&member.id, &named.batches).await
+}
+
+/// Whether the batches of a partition make sense: in order, each with one type or with a type for each record.
+fn are_sound(batches: &[AcknowledgementBatch], type_max: i8, is_renewal: bool) -> bool {
+    let mut end_before = -1;
+    batches.iter().all(|batch| {
+        let is_in_order = end_before <= batch.first && batch.first <= batch.last;
+        end_before = batch.last;
+        let has_types = match batch.types.len() {
+            0 => false,
+            1 => true,
+            types => batch.last.checked_sub(batch.first) == i64::try_from(types - 1).ok(),
+        };
+        let is_allowed =
+            |kind: &i8| (0..=type_max).contains(kind) && (*kind != RENEW || is_renewal);
+        is_in_order && has_types && batch.types.iter().all(is_allowed)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn batch(first: i64, last: i64, types: &[i8]) -> AcknowledgementBatch {
+        AcknowledgementBatch { first, last, types: types.to_vec() }
+    }
+
+    #[test]
+    fn batches_are_in_order_and_have_types() {
+        let sound = |batches: &[AcknowledgementBatch]| are_sound(batches, REJECT, false);
+        assert!(sound(&[]));
+        assert!(sound(&[batch(0, 9, &[1]), batch(10, 12, &[1, 0, 3])]));
+        assert!(!sound(&[batch(5, 9, &[1]), batch(0, 4, &[1])]), "the order");
+        assert!(!sound(&[batch(9, 5, &[1])]), "backwards");
+        assert!(!sound(&[batch(-5, -2, &[1])]), "no such offsets");
+        assert!(!sound(&[batch(0, 0, &[])]), "no type");
+        for types in [&[1, 1][..], &[1, 1, 1, 1]] {
+            assert!(!sound(&[batch(0, 2, types)]), "{types:?} for three records");
+        }
+        assert!(!sound(&[batch(i64::MIN, i64::MAX, &[1, 1])]), "more than there can be");
+    }
+
+    #[test]
+    fn only_renewals_renew() {
+        let renewing = [batch(0, 1, &[1, RENEW])];
+        assert!(are_sound(&renewing, RENEW, true));
+        assert!(!are_sound(&renewing, RENEW, false));
+        assert!(!are_sound(&renewing, REJECT, true), "not in version 1");
+        assert!(!are_sound(&[batch(0, 0, &[5])], RENEW, true));
+        assert!(!are_sound(&[batch(0, 0, &[-1])], RENEW, true));
+    }
+}

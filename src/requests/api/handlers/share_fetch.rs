@@ -1,0 +1,187 @@
+//! ShareFetch (78), versions 1-2: a member of a share group acquires records, and acknowledges others (KIP-932).
+//!
+//! v2 may renew the locks of records (KIP-1222), and keeps the limit of records to the record on demand (KIP-1206).
+//!
+//! The steps:
+//!
+//! 1. The member and its session are checked. The session determines the partitions.
+//! 2. The acknowledgements in the request are applied, and persisted.
+//! 3. [`share_read`] acquires records, or waits for some.
+//! 4. [`share_answer`] joins the results of both.
+//!
+//! Errors of the whole request: UNSUPPORTED_VERSION, INVALID_REQUEST, GROUP_AUTHORIZATION_FAILED, and those of
+//! sessions: SHARE_SESSION_NOT_FOUND, INVALID_SHARE_SESSION_EPOCH and SHARE_SESSION_LIMIT_REACHED, upon which a client
+//! begins a new session. Errors of a partition: UNKNOWN_TOPIC_ID, UNKNOWN_TOPIC_OR_PARTITION,
+//! TOPIC_AUTHORIZATION_FAILED, NOT_LEADER_OR_FOLLOWER and FENCED_LEADER_EPOCH (both with the current leader),
+//! KAFKA_STORAGE_ERROR, and errors of the share coordinator. While that is away, there are no records and no error;
+//! the same holds while a new leader does not know where a new group begins. The errors of a partition's
+//! acknowledgements are those of ShareAcknowledge.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::fetch;
+use super::share_acknowledge::{self, Named};
+use super::share_answer::{self, Frame};
+use super::share_read::{self, Asker, Order, Taken};
+use crate::api::answer::{Answer, Pending};
+use crate::api::context::Call;
+use crate::api::permissions;
+use crate::api::share_access::{self, Topics};
+use crate::api::share_end;
+use crate::api::share_session::{Member, Outcome, Plan, Request};
+use crate::api::table::decode;
+use crate::api::{Refusal, deadline, frame};
+use crate::error::ErrorCode;
+use crate::quota::Kind;
+use crate::types::TopicIdPartition;
+use crate::wire::codec::Reader;
+use crate::wire::messages::share_fetch::{ShareFetchRequest, ShareFetchResponse};
+
+/// Starts a request.
+pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
+    let request: ShareFetchRequest = decode(&call, reader)?;
+    Ok(Box::pin(async move {
+        match serve(&call, request).await {
+            Ok(answer) => answer,
+            Err(code) => {
+                let response = ShareFetchResponse { error_code: code.code(), ..Default::default() };
+                frame::<ShareFetchRequest>(call.head(), &response)
+            }
+        }
+    }))
+}
+
+async fn serve(call: &Call, mut request: ShareFetchRequest) -> Result<Answer, ErrorCode> {
+    let (group, id) = (request.group_id.take(), request.member_id.take());
+    let member = share_access::member(call, &permissions::SHARE_FETCH, group, id)?;
+    check_renewal(&request)?;
+    let limits = limits(call, &request);
+    let is_renewal = request.is_renew_ack;
+    let is_strict = request.share_acquire_mode;
+    let (named, acknowledged) = split(request);
+    let plan = begin(call, &member, named, limits.max_wait).await?;
+    let known = plan.partitions.iter().copied();
+    let topics = Topics::of(
+        call,
+        &permissions::SHARE_FETCH_TOPIC,
+        known.chain(acknowledged.iter().map(|named| named.id)),
+    );
+    let applied = share_acknowledge::apply(call, &member, &topics, is_renewal, acknowledged).await;
+    let settings = share_access::settings(call, &member);
+    let mut frame =
+        Frame { throttle_time_ms: 0, lock_timeout_ms: settings.record_lock_duration_ms.value };
+    let mut taken = Vec::new();
+    if let Some(throttle_ms) = fetch::owed(call) {
+        frame.throttle_time_ms = i32::try_from(throttle_ms).unwrap_or(i32::MAX);
+    } else if !is_renewal {
+        let is_strict = match is_strict {
+            0 => false,
+            1 => true,
+            _ => return Err(ErrorCode::UnknownServerError),
+        };
+        let order = Order { is_strict, read_committed: settings.is_read_committed, ..limits };
+        let is_awaited = || {
+            let sessions = call.context.share_sessions.lock();
+            sessions.is_awaited(&member, &plan, &call.session.alive)
+        };
+        let asker = Asker { member: &member, topics: &topics, is_awaited: &is_awaited };
+        taken = share_read::take(call, &asker, &plan.partitions, &order).await;
+        fetch::charge(call, taken.iter().map(Taken::bytes).sum());
+        taken = told(call, &member, &plan, taken)?;
+    }
+    if plan.is_last() {
+        share_end::end(&call.context, &member);
+    }
+    Ok(share_answer::build(call, frame, taken, &applied))
+}
+
+/// A request that renews locks acquires nothing.
+fn check_renewal(request: &ShareFetchRequest) -> Result<(), ErrorCode> {
+    let limits = [request.max_bytes, request.min_bytes, request.max_records, request.max_wait_ms];
+    if request.is_renew_ack && limits != [0; 4] {
+        return Err(ErrorCode::InvalidRequest);
+    }
+    Ok(())
+}
+
+/// The session's part of the request, and the acknowledgements. Nothing else is kept while the request waits.
+fn split(request: ShareFetchRequest) -> (Request, Vec<Named>) {
+    let (mut named, mut acknowledged) = (Vec::new(), Vec::new());
+    for topic in request.topics {
+        for partition in topic.partitions {
+            let id =
+                TopicIdPartition { topic_id: topic.topic_id, partition: partition.partition_index };
+            named.push(id);
+            if !partition.acknowledgement_batches.is_empty() {
+                let batches =
+                    partition.acknowledgement_batches.into_iter().map(Into::into).collect();
+                acknowledged.push(Named { id, batches });
+            }
+        }
+    }
+    let forgotten = request.forgotten_topics_data.into_iter().flat_map(|topic| {
+        let topic_id = topic.topic_id;
+        topic.partitions.into_iter().map(move |partition| TopicIdPartition { topic_id, partition })
+    });
+    let session = Request {
+        epoch: request.share_session_epoch,
+        named,
+        forgotten: forgotten.collect(),
+        has_acknowledgements: !acknowledged.is_empty(),
+    };
+    (session, acknowledged)
+}
+
+/// Begins or continues the session. A client that finds no room waits as long as for records, or it would try at once
+/// again.
+async fn begin(
+    call: &Call,
+    member: &Member,
+    request: Request,
+    max_wait: Duration,
+) -> Result<Plan, ErrorCode> {
+    let sessions_max = call.context.config.load().group_share_max_share_sessions();
+    let sessions_max = usize::try_from(sessions_max).unwrap_or(0);
+    let begun = {
+        let mut sessions = call.context.share_sessions.lock();
+        sessions.fetch(member, request, &call.session.alive, sessions_max)
+    };
+    if begun == Err(ErrorCode::ShareSessionLimitReached) {
+        deadline::until(Instant::now() + max_wait, std::future::pending::<()>()).await;
+    }
+    begun
+}
+
+/// The partitions that the response includes.
+fn told(
+    call: &Call,
+    member: &Member,
+    plan: &Plan,
+    taken: Vec<Taken>,
+) -> Result<Vec<Taken>, ErrorCode> {
+    let outcomes: Vec<Outcome> = taken.iter().map(Taken::outcome).collect();
+    let included = call.context.share_sessions.lock().finish(member, plan, &outcomes)?;
+    let told = taken.into_iter().zip(included).filter(|(_, included)| *included);
+    Ok(told.map(|(taken, _)| taken).collect())
+}
+
+fn limits(call: &Call, request: &ShareFetchRequest) -> Order {
+    let config = call.context.config.load();
+    let size = |value: i32| usize::try_from(value).unwrap_or(0);
+    // One response never exceeds the bytes of one quota window, or the client would be muted for minutes.
+    let burst = call.context.quotas.burst(Kind::Fetch, call.quota_client());
+    let max_bytes = size(request.max_bytes)
+        .min(size(config.fetch_max_bytes()))
+        .min(burst.map_or(usize::MAX, |burst| burst as usize));
+    Order {
+        max_bytes,
+        min_bytes: size(request.min_bytes).min(max_bytes),
+        max_wait: fetch::max_wait(request.max_wait_ms, &config),
+        records_max: size(request.max_records),
+        batch_size: size(request.batch_size),
+        is_strict: false,
+        read_committed: false,
+    }
+}

@@ -1,0 +1,70 @@
+//! ShareGroupDescribe (77), version 1: describes share groups (KIP-932). If the caller may not see a topic of it,
+//! it gets an error instead.
+//!
+//! GROUP_ID_NOT_FOUND: also for a group of another type. INVALID_GROUP_ID: the group id is empty. UNSUPPORTED_VERSION:
+//! share groups are disabled.
+
+use super::share_group_heartbeat::ask;
+use crate::api::context::Call;
+use crate::api::{dedup, permissions};
+use crate::error::ErrorCode;
+use crate::group::share::request::{ShareReply, ShareRequest};
+use crate::security::vocabulary::ResourceType;
+use crate::wire::messages::share_group_describe::{
+    DescribedGroup, ShareGroupDescribeRequest, ShareGroupDescribeResponse,
+};
+
+pub(crate) async fn handle(
+    call: Call,
+    mut request: ShareGroupDescribeRequest,
+) -> ShareGroupDescribeResponse {
+    dedup::keep_first(&mut request.group_ids, String::clone);
+    let mut response = ShareGroupDescribeResponse::default();
+    for group_id in request.group_ids {
+        let described = match describe(&call, &group_id).await {
+            Ok(group) => veil(&call, group),
+            Err(code) => {
+                DescribedGroup { error_code: code.code(), group_id, ..DescribedGroup::default() }
+            }
+        };
+        response.groups.push(described);
+    }
+    if request.include_authorized_operations {
+        for group in response.groups.iter_mut().filter(|group| group.error_code == 0) {
+            group.authorized_operations = call.operations(ResourceType::Group, &group.group_id);
+        }
+    }
+    response
+}
+
+async fn describe(call: &Call, group_id: &str) -> Result<DescribedGroup, ErrorCode> {
+    if !call.serves_share_groups() {
+        return Err(ErrorCode::UnsupportedVersion);
+    }
+    call.check(&permissions::SHARE_DESCRIBE, group_id)?;
+    if group_id.is_empty() {
+        return Err(ErrorCode::InvalidGroupId);
+    }
+    let asked = ShareRequest::Describe { group_id: group_id.into() };
+    match ask(&call.context, group_id, asked).await? {
+        ShareReply::Describe(group) => Ok(group),
+        _ => Err(ErrorCode::UnknownServerError),
+    }
+}
+
+/// Replaces a group by an error if the caller may not see all of its topics.
+fn veil(call: &Call, group: DescribedGroup) -> DescribedGroup {
+    let mut topics = group.members.iter().flat_map(|member| &member.assignment.topic_partitions);
+    if topics.all(|topic| call.may(&permissions::SHARE_DESCRIBE_TOPIC, &topic.topic_name)) {
+        return group;
+    }
+    DescribedGroup {
+        group_id: group.group_id,
+        error_code: ErrorCode::TopicAuthorizationFailed.code(),
+        error_message: Some(
+            "The group has described topic(s) that the client is not authorized to describe."
+                .into(),
+        ),
+        ..DescribedGroup::default()
+    }
+}

@@ -1,0 +1,209 @@
+//! ShareGroupHeartbeat (76), version 1: a member of a share group joins, stays, leaves (KIP-932). Served if
+//! `share.version` is at least 1.
+//!
+//! Each response can have a new assignment. Partitions are assigned once they have state at the share coordinator. A
+//! heartbeat that finds partitions without state has it begun, and does not wait for that.
+//!
+//! UNKNOWN_MEMBER_ID and FENCED_MEMBER_EPOCH: join again with epoch 0. GROUP_MAX_SIZE_REACHED, INVALID_REQUEST: fatal.
+//! GROUP_ID_NOT_FOUND: also for a group of another type.
+
+use super::join_group::request_context;
+use crate::api::context::{Call, Context};
+use crate::api::permissions;
+use crate::error::ErrorCode;
+use crate::group::request::{GroupReply, GroupRequest};
+use crate::group::share::initialize::Outcome;
+use crate::group::share::request::{ShareHeartbeat, ShareReply, ShareRequest};
+use crate::wire::messages::initialize_share_group_state::{
+    InitializeShareGroupStateRequest, InitializeShareGroupStateResponse, InitializeStateResult,
+    PartitionResult,
+};
+use crate::wire::messages::read_share_group_state_summary::{
+    PartitionData, ReadShareGroupStateSummaryRequest, ReadStateSummaryData,
+};
+use crate::wire::messages::share_group_heartbeat::{
+    ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse,
+};
+
+/// The longest member id, in characters: that of a uuid.
+const MEMBER_ID_LEN_MAX: usize = 36;
+
+pub(crate) async fn handle(
+    call: Call,
+    request: ShareGroupHeartbeatRequest,
+) -> ShareGroupHeartbeatResponse {
+    if let Err(code) = check(&call, &request) {
+        // As in Kafka, the message is for refusals of the group.
+        return ShareGroupHeartbeatResponse { error_message: None, ..refused(code) };
+    }
+    let group_id = request.group_id.clone();
+    let heartbeat = ShareHeartbeat { context: request_context(&call), request };
+    let asked = ShareRequest::Heartbeat(Box::new(heartbeat));
+    match ask(&call.context, &group_id, asked).await {
+        Ok(ShareReply::Heartbeat { response, initialize: asked }) => {
+            if let Some(request) = asked {
+                let context = call.context.clone();
+                let begin = async move { initialize(&context, request, Unit::Topic).await };
+                tokio::task::spawn_local(begin);
+            }
+            response
+        }
+        Ok(_) => refused(ErrorCode::UnknownServerError),
+        Err(code) => refused(code),
+    }
+}
+
+fn check(call: &Call, request: &ShareGroupHeartbeatRequest) -> Result<(), ErrorCode> {
+    if !call.serves_share_groups() {
+        return Err(ErrorCode::UnsupportedVersion);
+    }
+    call.check(&permissions::SHARE_HEARTBEAT, &request.group_id)?;
+    let length = request.member_id.encode_utf16().count();
+    if !(1..=MEMBER_ID_LEN_MAX).contains(&length) {
+        return Err(ErrorCode::InvalidRequest);
+    }
+    for name in request.subscribed_topic_names.iter().flatten() {
+        call.check(&permissions::SHARE_HEARTBEAT_TOPIC, name)?;
+    }
+    Ok(())
+}
+
+/// Sends a request about a share group to the group's shard.
+pub(in crate::api) async fn ask(
+    context: &Context,
+    group_id: &str,
+    request: ShareRequest,
+) -> Result<ShareReply, ErrorCode> {
+    match context.groups.ask(group_id, GroupRequest::Share(Box::new(request))).await {
+        Ok(GroupReply::Share(reply)) => match *reply {
+            ShareReply::Refused(code) => Err(code),
+            reply => Ok(reply),
+        },
+        Ok(_) => Err(ErrorCode::UnknownServerError),
+        Err(code) => Err(code),
+    }
+}
+
+/// The part of a request to begin state that succeeds or fails as one.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::api) enum Unit {
+    /// All partitions of a topic: their first readers begin by the same rule.
+    Topic,
+    /// Each partition, because its start offset was chosen for it alone.
+    Partition,
+}
+
+/// Has the share coordinator begin the state of partitions, and tells the group the result.
+pub(in crate::api) async fn initialize(
+    context: &Context,
+    request: InitializeShareGroupStateRequest,
+    unit: Unit,
+) -> InitializeShareGroupStateResponse {
+    let group_id = request.group_id.clone();
+    let epochs = request.topics.iter().flat_map(|topic| &topic.partitions);
+    let epoch = epochs.map(|partition| partition.state_epoch).next().unwrap_or_default();
+    let response = context.share_persister.initialize(request).await;
+    let mut outcome = outcome(epoch, &response, unit);
+    if !outcome.refused.is_empty() {
+        let refused = &outcome.refused;
+        tracing::info!(group = group_id, ?refused, "the share coordinator has not begun all state");
+        outcome.fenced_by = fenced_by(context, &group_id, &response).await;
+    }
+    let told = ShareRequest::Initialized { group_id: group_id.clone(), outcome };
+    if let Err(code) = ask(context, &group_id, told).await {
+        // The next coordinator of the group asks the share coordinator again.
+        tracing::debug!(
+            group = group_id,
+            ?code,
+            "the group has not learned that its state has begun"
+        );
+    }
+    response
+}
+
+fn outcome(epoch: i32, response: &InitializeShareGroupStateResponse, unit: Unit) -> Outcome {
+    let mut outcome = Outcome { epoch, ..Outcome::default() };
+    for topic in &response.results {
+        let is_whole = topic.partitions.iter().all(|partition| partition.error_code == 0);
+        for partition in &topic.partitions {
+            let is_begun = is_whole || unit == Unit::Partition && partition.error_code == 0;
+            let results = if is_begun { &mut outcome.begun } else { &mut outcome.refused };
+            results.entry(topic.topic_id).or_default().insert(partition.partition);
+        }
+    }
+    outcome
+}
+
+/// The highest epoch of the states that have refused a request because its epoch was too low.
+async fn fenced_by(
+    context: &Context,
+    group_id: &str,
+    response: &InitializeShareGroupStateResponse,
+) -> Option<i32> {
+    let partition = |partition: &PartitionResult| PartitionData {
+        partition: partition.partition,
+        leader_epoch: -1,
+        ..PartitionData::default()
+    };
+    let is_fenced = |one: &&PartitionResult| one.error_code == ErrorCode::FencedStateEpoch.code();
+    let topic = |topic: &InitializeStateResult| ReadStateSummaryData {
+        topic_id: topic.topic_id,
+        partitions: topic.partitions.iter().filter(is_fenced).map(partition).collect(),
+        ..ReadStateSummaryData::default()
+    };
+    let mut topics: Vec<_> = response.results.iter().map(topic).collect();
+    topics.retain(|topic| !topic.partitions.is_empty());
+    if topics.is_empty() {
+        return None;
+    }
+    let request = ReadShareGroupStateSummaryRequest {
+        group_id: group_id.into(),
+        topics,
+        ..ReadShareGroupStateSummaryRequest::default()
+    };
+    let states = context.share_persister.summary(request).await;
+    let states = states.results.iter().flat_map(|topic| &topic.partitions);
+    states.filter(|state| state.error_code == 0).map(|state| state.state_epoch).max()
+}
+
+fn refused(code: ErrorCode) -> ShareGroupHeartbeatResponse {
+    ShareGroupHeartbeatResponse {
+        error_code: code.code(),
+        error_message: Some(code.message().into()),
+        ..ShareGroupHeartbeatResponse::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::TopicId;
+
+    /// A share coordinator that cannot be reached must hold up no more than it has to.
+    #[test]
+    fn a_refused_partition_holds_up_its_topic_alone() {
+        let topic = |id: u8, codes: &[ErrorCode]| InitializeStateResult {
+            topic_id: TopicId::from_bytes([id; 16]),
+            partitions: (0..)
+                .zip(codes)
+                .map(|(partition, code)| PartitionResult {
+                    partition,
+                    error_code: code.code(),
+                    ..PartitionResult::default()
+                })
+                .collect(),
+            ..InitializeStateResult::default()
+        };
+        let results = vec![
+            topic(1, &[ErrorCode::None, ErrorCode::CoordinatorNotAvailable]),
+            topic(2, &[ErrorCode::None]),
+        ];
+        let response = InitializeShareGroupStateResponse { results, ..Default::default() };
+        let begun = |unit| {
+            let begun = outcome(3, &response, unit).begun.into_iter();
+            begun.map(|(id, partitions)| (id.as_bytes()[0], partitions)).collect::<Vec<_>>()
+        };
+        assert_eq!(begun(Unit::Topic), [(2, [0].into())]);
+        assert_eq!(begun(Unit::Partition), [(1, [0].into()), (2, [0].into())]);
+    }
+}

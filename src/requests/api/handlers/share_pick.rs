@@ -1,0 +1,209 @@
+//! Offers the batches of a read to a share partition, and keeps those with records that the member gets.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use super::fetch_read::Read;
+use crate::api::share_session::Member;
+use crate::clock::Clock;
+use crate::error::{Error, ErrorCode};
+use crate::log::view::{BatchWalk, PlacedBatch, RecordsSlice, slices_of};
+use crate::share_partition::partition::{AcquireOrder, FetchedBatch, SharePartition};
+use crate::share_partition::selection::{BatchFacts, Selection};
+use crate::wire::messages::fetch::AbortedTransaction;
+use crate::wire::messages::share_fetch::AcquiredRecords;
+use crate::wire::records::{Batch, BatchHeader, RecordsError};
+
+/// Batches with fewer bytes are unpacked on the connection's thread.
+const UNPACKED_HERE_MAX: usize = 64 << 10;
+
+/// After so many batches in a row that others hold, or that are done, a member gets what was found before.
+const BARREN_MAX: usize = 64;
+/// So many batches are looked at in one turn. If nobody gets any of them, the next round begins behind them.
+const BATCHES_MAX: usize = 10_000;
+
+/// The records that a member has acquired, and their batches.
+type Picked = (Vec<AcquiredRecords>, Vec<RecordsSlice>);
+
+/// Offers the batches to the share partition, no more of them at a time than the member may need.
+pub(in crate::api) fn pick(
+    share: &Arc<SharePartition>,
+    member: &Member,
+    read: &Read,
+    mut order: AcquireOrder,
+) -> Result<Picked, Error> {
+    let mut withheld = Withheld::new(read.aborted_transactions());
+    let mut walk = BatchWalk::new(read.slices());
+    let (mut all, mut acquired): (Vec<PlacedBatch>, Vec<AcquiredRecords>) = Default::default();
+    let (enough, untouched) = (order.records_max.min(share.in_flight_max()), share.untouched());
+    while acquired.is_empty() && all.len() < BATCHES_MAX {
+        let (mut fetched, mut offered, mut barren) = (Vec::new(), 0, 0);
+        while offered < enough
+            && (offered == 0 || barren < BARREN_MAX)
+            && all.len() < BATCHES_MAX
+            && let Some(batch) = walk.next_batch()?
+        {
+            let (base, last) = (batch.header.base_offset, batch.header.last_offset());
+            let is_aborted = withheld.has(&batch.header);
+            let found = match is_aborted {
+                true => 0,
+                // Nobody has had these, so there is no need to ask for each batch.
+                false if base >= untouched => usize::try_from(last - base + 1).unwrap_or(0),
+                false => share.available(base, last),
+            };
+            offered += found;
+            barren = if found == 0 { barren + 1 } else { 0 };
+            fetched.push(FetchedBatch { base, last, is_aborted });
+            all.push(batch);
+        }
+        let Some(last) = fetched.last().map(|batch| batch.last) else { break };
+        acquired = share.acquire(&member.id, &fetched, &order);
+        // Others may hold all of these records, and there may be some behind them.
+        order.from = last + 1;
+        if acquired.is_empty() && share.next_fetch_offset().is_none_or(|next| next <= last) {
+            break;
+        }
+    }
+    let slices = needed(read, all, &acquired);
+    Ok((acquired, slices))
+}
+
+/// The batches with acquired records.
+fn needed(
+    read: &Read,
+    mut all: Vec<PlacedBatch>,
+    acquired: &[AcquiredRecords],
+) -> Vec<RecordsSlice> {
+    all.retain(|batch| {
+        let at = acquired.partition_point(|range| range.last_offset < batch.header.base_offset);
+        acquired.get(at).is_some_and(|range| range.first_offset <= batch.header.last_offset())
+    });
+    slices_of(read.slices(), &all)
+}
+
+/// As [`pick`], for a group that chooses among its records. It is offered as many as may be in flight.
+pub(in crate::api) async fn select(
+    share: &Arc<SharePartition>,
+    member: &Member,
+    read: &Read,
+    order: AcquireOrder,
+    selection: Arc<Selection>,
+) -> Result<Picked, Error> {
+    let mut withheld = Withheld::new(read.aborted_transactions());
+    let mut walk = BatchWalk::new(read.slices());
+    let (mut all, mut fetched, mut offered) = (Vec::new(), Vec::new(), 0);
+    let offered_max = share.in_flight_max();
+    while offered < offered_max
+        && let Some(batch) = walk.next_batch()?
+    {
+        let (base, last) = (batch.header.base_offset, batch.header.last_offset());
+        offered += usize::try_from(batch.header.last_offset_delta).unwrap_or(0) + 1;
+        fetched.push(FetchedBatch { base, last, is_aborted: withheld.has(&batch.header) });
+        all.push(batch);
+    }
+    let unknown = all.iter().zip(share.unknown(&fetched)).filter(|(_, is_unknown)| *is_unknown);
+    let unknown: Vec<PlacedBatch> = unknown.map(|(batch, _)| *batch).collect();
+    let bytes: usize = unknown.iter().map(|batch| batch.header.size_in_bytes()).sum();
+    let (slices, clock) = (read.slices().to_vec(), share.clock().clone());
+    let look = move || look_at(&slices, &unknown, &selection, &clock);
+    let facts = if bytes > UNPACKED_HERE_MAX {
+        let looking = crate::blocking::spawn_blocking(look).await;
+        looking.map_err(|_| Error::from(ErrorCode::UnknownServerError))??
+    } else {
+        look()?
+    };
+    let acquired = share.select(&member.id, &fetched, facts, &order);
+    let slices = needed(read, all, &acquired);
+    Ok((acquired, slices))
+}
+
+/// Unpacks batches, and notes what matters of their records.
+fn look_at(
+    slices: &[RecordsSlice],
+    batches: &[PlacedBatch],
+    selection: &Selection,
+    clock: &Clock,
+) -> Result<Vec<BatchFacts>, Error> {
+    let look = |placed: &PlacedBatch| {
+        let mut bytes = Vec::with_capacity(placed.header.size_in_bytes());
+        for slice in slices_of(slices, std::slice::from_ref(placed)) {
+            slice.read_into(&mut bytes)?;
+        }
+        let corrupt = |error: RecordsError| Error::Corrupt(error.to_string());
+        let batch = Batch::parse(&bytes).map_err(corrupt)?;
+        let batch = batch.ok_or_else(|| Error::Corrupt("the batch is cut short".to_owned()))?;
+        selection.look_at(&batch, clock).map_err(corrupt)
+    };
+    batches.iter().map(look).collect()
+}
+
+/// Tells the batches that no member gets: those of aborted transactions, and the markers of all transactions.
+#[derive(Debug, Default)]
+struct Withheld {
+    /// The aborted transactions that begin behind the last batch, the last one first.
+    later: Vec<AbortedTransaction>,
+    /// The producers whose aborted transactions are open at the last batch.
+    open: HashSet<i64>,
+}
+
+impl Withheld {
+    fn new(aborted: &[AbortedTransaction]) -> Self {
+        let mut later = aborted.to_vec();
+        later.sort_by_key(|aborted| std::cmp::Reverse(aborted.first_offset));
+        Self { later, open: HashSet::new() }
+    }
+
+    fn has(&mut self, batch: &BatchHeader) -> bool {
+        let has_begun =
+            |aborted: &mut AbortedTransaction| aborted.first_offset <= batch.last_offset();
+        while let Some(begun) = self.later.pop_if(has_begun) {
+            self.open.insert(begun.producer_id);
+        }
+        if batch.is_control() {
+            // The marker ends the producer's transaction.
+            self.open.remove(&batch.producer_id);
+            return true;
+        }
+        batch.is_transactional() && self.open.contains(&batch.producer_id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::Offset;
+
+    fn batch(base_offset: Offset, producer_id: i64, is_control: bool) -> BatchHeader {
+        let mut header =
+            BatchHeader { base_offset, last_offset_delta: 1, producer_id, ..Default::default() };
+        header.set_transactional(producer_id >= 0);
+        header.set_control(is_control);
+        header
+    }
+
+    #[test]
+    fn nobody_gets_aborted_records_and_markers() {
+        let aborted = |producer_id, first_offset| AbortedTransaction {
+            producer_id,
+            first_offset,
+            ..Default::default()
+        };
+        // Producer 1 aborts, commits, and aborts again. Producer 2 aborts what it began before the read.
+        let mut withheld = Withheld::new(&[aborted(1, 22), aborted(2, 3), aborted(1, 10)]);
+        let batches = [
+            (10, 1, false, true),
+            (12, -1, false, false),
+            (14, 2, false, true),
+            (16, 1, true, true),
+            (18, 1, false, false),
+            (20, 1, true, true),
+            (22, 1, false, true),
+            (24, 2, true, true),
+            (26, 2, false, false),
+            (28, 3, false, false),
+        ];
+        for (base, producer, is_control, is_withheld) in batches {
+            assert_eq!(withheld.has(&batch(base, producer, is_control)), is_withheld, "{base}");
+        }
+    }
+}

@@ -1,0 +1,398 @@
+//! Acquires records for a member of a share group, in the order of its session's partitions. If there are none, it
+//! waits.
+//!
+//! A round has two steps. First every partition is read from where its next record may be, which finds places in files
+//! and reads no records. If that is enough, the share partitions say which of those records the member gets, up to
+//! `max_records` in all. Batches of which it gets nothing are left out of the response.
+//!
+//! A member waits for new records, and for those that others give back. An event wakes one member, which wakes the next
+//! if it leaves records behind. So the cost of a record does not grow with the number of members that wait.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::fetch_read::{self, Limits, Read};
+use super::share_pick;
+use crate::api::context::Call;
+use crate::api::deadline;
+use crate::api::fetch_session::{TopicRef, Wanted};
+use crate::api::share_access::Topics;
+use crate::api::share_session::{Member, Outcome};
+use crate::coordinator::together::together;
+use crate::error::ErrorCode;
+use crate::log::view::RecordsSlice;
+use crate::log::waiters::Watch;
+use crate::share_partition::partition::{AcquireOrder, SharePartition};
+use crate::types::{NONE, Offset, TopicIdPartition};
+use crate::wire::messages::share_fetch::AcquiredRecords;
+
+/// So many share partitions are opened at once.
+const AT_ONCE: usize = 64;
+/// A member with records of other partitions in sight waits so long for share partitions to open.
+const OPENING_MAX: Duration = Duration::from_millis(50);
+
+/// A member's wishes for one response.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::api) struct Order {
+    /// For the whole response, in bytes. A larger first batch is sent all the same.
+    pub(in crate::api) max_bytes: usize,
+    /// The request waits for so many bytes; 0 never waits.
+    pub(in crate::api) min_bytes: usize,
+    pub(in crate::api) max_wait: Duration,
+    /// The most records, of all partitions.
+    pub(in crate::api) records_max: usize,
+    /// The number of records in a range that the member would like best.
+    pub(in crate::api) batch_size: usize,
+    /// Whether `records_max` is kept to the record; otherwise to the batch.
+    pub(in crate::api) is_strict: bool,
+    /// Whether records of open and aborted transactions are withheld.
+    pub(in crate::api) read_committed: bool,
+}
+
+/// The member for which records are acquired.
+pub(in crate::api) struct Asker<'a> {
+    pub(in crate::api) member: &'a Member,
+    pub(in crate::api) topics: &'a Topics,
+    /// Whether the response would still reach it.
+    pub(in crate::api) is_awaited: &'a dyn Fn() -> bool,
+}
+
+/// The records of one partition.
+#[derive(Debug)]
+pub(in crate::api) struct Taken {
+    pub(in crate::api) id: TopicIdPartition,
+    pub(in crate::api) error: Option<ErrorCode>,
+    /// The batches, as places in files.
+    pub(in crate::api) slices: Vec<RecordsSlice>,
+    /// The records that the member has got.
+    pub(in crate::api) acquired: Vec<AcquiredRecords>,
+}
+
+impl Order {
+    /// Whether any record is enough.
+    const fn is_eager(&self) -> bool {
+        self.min_bytes <= 1
+    }
+
+    /// The end of the log that the member sees.
+    const fn watch(&self) -> Watch {
+        if self.read_committed { Watch::LastStable } else { Watch::HighWatermark }
+    }
+}
+
+impl Taken {
+    const fn nothing(id: TopicIdPartition) -> Self {
+        Self { id, error: None, slices: Vec::new(), acquired: Vec::new() }
+    }
+
+    fn failed(id: TopicIdPartition, code: ErrorCode) -> Self {
+        Self { error: Some(code), ..Self::nothing(id) }
+    }
+
+    /// The size of the records.
+    pub(in crate::api) fn bytes(&self) -> usize {
+        self.slices.iter().map(|slice| slice.len).sum()
+    }
+
+    pub(in crate::api) fn outcome(&self) -> Outcome {
+        match (self.error, self.acquired.is_empty()) {
+            (Some(_), _) => Outcome::Error,
+            (None, true) => Outcome::Nothing,
+            (None, false) => Outcome::Records,
+        }
+    }
+}
+
+/// One partition in a round.
+struct Place {
+    id: TopicIdPartition,
+    /// None while it is being opened.
+    share: Option<Result<Arc<SharePartition>, ErrorCode>>,
+    /// Where the next record for the share group may be; none if nothing can be acquired at present.
+    from: Option<Offset>,
+    /// The log from there on.
+    read: Option<Read>,
+}
+
+impl Place {
+    fn open_share(&self) -> Option<&Arc<SharePartition>> {
+        self.share.as_ref()?.as_ref().ok()
+    }
+
+    /// Whether the group has gone on since the round has begun, so that another round may find more at once.
+    fn has_moved(&self) -> bool {
+        let now = self.open_share().and_then(|share| share.next_fetch_offset());
+        now.is_some() && now != self.from
+    }
+
+    /// Whether the log could not be read. Records that retention has deleted are no failure: the group goes on behind
+    /// them.
+    fn has_failed(&self) -> bool {
+        let error = self.read.as_ref().and_then(Read::error);
+        error.is_some_and(|error| error != ErrorCode::OffsetOutOfRange)
+    }
+}
+
+/// Acquires records of `partitions`, or waits for some. The results are in the order of the partitions.
+pub(in crate::api) async fn take(
+    call: &Call,
+    asker: &Asker<'_>,
+    partitions: &[TopicIdPartition],
+    order: &Order,
+) -> Vec<Taken> {
+    if partitions.is_empty() || order.records_max == 0 || order.max_bytes == 0 {
+        return Vec::new();
+    }
+    let deadline = Instant::now() + order.max_wait;
+    loop {
+        let mut places = open(call, asker, partitions, deadline).await;
+        let shares: Vec<_> =
+            places.iter().filter_map(|place| place.open_share().cloned()).collect();
+        // Listens before it looks, so that it misses nothing in between.
+        let changes = Changes::of(&shares, order).await;
+        let is_enough = read_all(call, &mut places, order).await;
+        let is_over = Instant::now() >= deadline || shares.is_empty();
+        if (is_enough || is_over) && !(asker.is_awaited)() {
+            // Records that a lost member acquires count as delivered. With many lost members they would be given up.
+            drop(changes);
+            shares.iter().for_each(|share| share.pass_on(order.watch()));
+            return Vec::new();
+        }
+        if is_enough || is_over {
+            let taken = acquire_all(asker.member, &mut places, order).await;
+            // As in Kafka, a share partition that cannot be opened is told with the others' records.
+            let has_some = taken.iter().any(|taken| taken.outcome() == Outcome::Records);
+            if is_over || has_some || order.min_bytes == 0 || places.iter().any(Place::has_failed) {
+                // Before the others are woken, so that none of them is woken in the place of this one.
+                drop(changes);
+                pass_on(&places, &taken, order);
+                return taken;
+            }
+        }
+        if places.iter().any(Place::has_moved) {
+            // The records were aborted, or others have got them.
+            tokio::task::yield_now().await;
+            continue;
+        }
+        deadline::until(deadline, changes.next()).await;
+    }
+}
+
+/// Wakes another member for each partition whose records this one has left behind. Where it has looked and got nothing,
+/// there is nothing for others either.
+fn pass_on(places: &[Place], taken: &[Taken], order: &Order) {
+    let count: usize = taken.iter().flat_map(|taken| &taken.acquired).map(count).sum();
+    let is_full = count >= order.records_max;
+    for (place, taken) in places.iter().zip(taken) {
+        if (is_full || taken.outcome() != Outcome::Nothing)
+            && let Some(share) = place.open_share()
+        {
+            share.pass_on(order.watch());
+        }
+    }
+}
+
+/// The share partitions of a round. One that opens slowly holds up no other.
+async fn open(
+    call: &Call,
+    asker: &Asker<'_>,
+    partitions: &[TopicIdPartition],
+    deadline: Instant,
+) -> Vec<Place> {
+    let (shares, member) = (&call.context.share_partitions, asker.member);
+    let place = |id: &TopicIdPartition| {
+        let share = match asker.topics.check(call, *id) {
+            Ok(()) => shares.opened(&member.group, *id).map(Ok),
+            Err(code) => Some(Err(code)),
+        };
+        Place { id: *id, share, from: None, read: None }
+    };
+    let mut places: Vec<Place> = partitions.iter().map(place).collect();
+    let has_open = places.iter().any(|place| place.open_share().is_some());
+    let mut closed: Vec<_> = places.iter_mut().filter(|place| place.share.is_none()).collect();
+    let until = if has_open { deadline.min(Instant::now() + OPENING_MAX) } else { deadline };
+    for some in closed.chunks_mut(AT_ONCE) {
+        let each = some.iter_mut().map(async |place| {
+            place.share = deadline::until(until, shares.open(&member.group, place.id)).await;
+        });
+        together(each).await;
+    }
+    places
+}
+
+/// Reads each partition from where its next record may be. Says whether that is enough for an answer.
+async fn read_all(call: &Call, places: &mut [Place], order: &Order) -> bool {
+    for place in &mut *places {
+        place.from = place.open_share().and_then(|share| share.next_fetch_offset());
+    }
+    let open = places.iter().filter(|place| place.from.is_some()).count();
+    // As in Kafka, each partition has the same part of the response.
+    let bytes_each = (order.max_bytes / open.max(1)).max(1);
+    let limits = Limits {
+        max_bytes: order.max_bytes,
+        min_bytes: order.min_bytes,
+        max_wait: order.max_wait,
+        read_committed: order.read_committed,
+        follower: None,
+        from_any_replica: false,
+        rack: None,
+    };
+    let (mut found, mut is_urgent) = (0, false);
+    for place in places {
+        let Some(fetch_offset) = place.from else { continue };
+        let wanted = Wanted {
+            topic: TopicRef::Id(place.id.topic_id),
+            partition: place.id.partition,
+            fetch_offset,
+            max_bytes: i32::try_from(bytes_each).unwrap_or(i32::MAX),
+            leader_epoch: NONE,
+            last_fetched_epoch: NONE,
+            log_start_offset: -1,
+        };
+        let read = match call.context.replica(&place.id) {
+            Ok(replica) => {
+                fetch_read::read(&replica, &wanted, &limits, bytes_each, found == 0).await
+            }
+            Err(code) => Read::failed(place.id.partition, code),
+        };
+        found += read.counted();
+        is_urgent |= read.error().is_some();
+        place.read = Some(read);
+    }
+    is_urgent || found >= order.min_bytes
+}
+
+/// Acquires what was read, up to the limit of records.
+async fn acquire_all(member: &Member, places: &mut [Place], order: &Order) -> Vec<Taken> {
+    let mut left = order.records_max;
+    let mut all = Vec::with_capacity(places.len());
+    for place in places {
+        let taken = match (&place.share, place.read.take()) {
+            (Some(Err(code)), _) => unopened(place.id, *code),
+            (Some(Ok(share)), Some(read)) if left > 0 => {
+                let order = AcquireOrder {
+                    from: place.from.unwrap_or(0),
+                    records_max: left,
+                    batch_size: order.batch_size,
+                    is_strict: order.is_strict,
+                };
+                let (read, taken) = acquire(share, member, place.id, read, order).await;
+                place.read = Some(read);
+                taken
+            }
+            (_, read) => {
+                place.read = read;
+                Taken::nothing(place.id)
+            }
+        };
+        left = left.saturating_sub(taken.acquired.iter().map(count).sum());
+        all.push(taken);
+    }
+    all
+}
+
+/// The answer for a share partition that cannot be opened.
+fn unopened(id: TopicIdPartition, code: ErrorCode) -> Taken {
+    match code {
+        // Kafka's consumers do not expect this error here, and end.
+        ErrorCode::CoordinatorNotAvailable => {
+            tracing::warn!(?id, "a share group gets no records: its share coordinator is away");
+            Taken::nothing(id)
+        }
+        // The new leader does not know yet where the group begins. The member waits on, as for records.
+        ErrorCode::OffsetNotAvailable => Taken::nothing(id),
+        code => Taken::failed(id, code),
+    }
+}
+
+/// Acquires records of one partition.
+async fn acquire(
+    share: &Arc<SharePartition>,
+    member: &Member,
+    id: TopicIdPartition,
+    read: Read,
+    order: AcquireOrder,
+) -> (Read, Taken) {
+    if read.error() == Some(ErrorCode::OffsetOutOfRange) {
+        return (read, Taken::nothing(id));
+    }
+    let read = fetch_read::decrypted(vec![read]).await.remove(0);
+    if let Some(code) = read.error() {
+        return (read, Taken::failed(id, code));
+    }
+    let picked = match share.selection() {
+        Some(selection) => share_pick::select(share, member, &read, order, selection).await,
+        None => share_pick::pick(share, member, &read, order),
+    };
+    let taken = match picked {
+        Ok((acquired, slices)) => Taken { id, error: None, slices, acquired },
+        Err(error) => {
+            tracing::error!(%error, ?id, "the log cannot be read");
+            Taken::failed(id, error.code())
+        }
+    };
+    read.count_part(&taken.slices);
+    (read, taken)
+}
+
+fn count(range: &AcquiredRecords) -> usize {
+    usize::try_from(range.last_offset - range.first_offset + 1).unwrap_or(0)
+}
+
+/// The events of the share partitions that a member waits for: new records, and records that others have given back.
+struct Changes<'a> {
+    awaited: Vec<Pin<Box<dyn Future<Output = ()> + 'a>>>,
+    /// Whether one has come.
+    has_come: bool,
+}
+
+impl<'a> Changes<'a> {
+    /// Listens from now on.
+    async fn of(shares: &'a [Arc<SharePartition>], order: &Order) -> Self {
+        let (watch, is_eager) = (order.watch(), order.is_eager());
+        let awaited = shares.iter().map(|share| Box::pin(share.wait(watch, is_eager)) as _);
+        let mut changes = Self { awaited: awaited.collect(), has_come: false };
+        // The first poll registers them.
+        poll_fn(|cx| {
+            changes.poll(cx);
+            Poll::Ready(())
+        })
+        .await;
+        changes
+    }
+
+    fn poll(&mut self, cx: &mut Context<'_>) {
+        self.has_come |= self.awaited.iter_mut().any(|change| change.as_mut().poll(cx).is_ready());
+    }
+
+    /// Ends with the first event.
+    async fn next(mut self) {
+        poll_fn(|cx| {
+            if !self.has_come {
+                self.poll(cx);
+            }
+            if self.has_come { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::Uuid;
+
+    #[test]
+    fn members_wait_for_share_partitions_that_cannot_be_opened_yet() {
+        let id = TopicIdPartition { topic_id: Uuid::ONE, partition: 0 };
+        let outcome = |code| unopened(id, code).outcome();
+        assert_eq!(outcome(ErrorCode::CoordinatorNotAvailable), Outcome::Nothing);
+        assert_eq!(outcome(ErrorCode::OffsetNotAvailable), Outcome::Nothing);
+        assert_eq!(outcome(ErrorCode::NotLeaderOrFollower), Outcome::Error);
+    }
+}

@@ -1,0 +1,83 @@
+//! StreamsGroupDescribe (89), versions 0-1: describes streams groups with their topologies (KIP-1071).
+//!
+//! If the caller may not see a topic of the application, it gets an error instead.
+//!
+//! GROUP_ID_NOT_FOUND: also for a group of another type. UNSUPPORTED_VERSION: the protocol is disabled.
+
+use crate::api::context::Call;
+use crate::api::{dedup, permissions};
+use crate::error::ErrorCode;
+use crate::group::request::{GroupReply, GroupRequest};
+use crate::security::vocabulary::ResourceType;
+use crate::wire::messages::streams_group_describe::{
+    DescribedGroup, StreamsGroupDescribeRequest, StreamsGroupDescribeResponse,
+};
+
+/// The status of a group without a description: only a plug-in could store one (KIP-1331).
+const NOT_STORED: i8 = 1;
+
+pub(crate) async fn handle(
+    call: Call,
+    mut request: StreamsGroupDescribeRequest,
+) -> StreamsGroupDescribeResponse {
+    dedup::keep_first(&mut request.group_ids, String::clone);
+    let mut response = StreamsGroupDescribeResponse::default();
+    for group_id in request.group_ids {
+        if !call.serves_streams_groups() {
+            response.groups.push(refused(group_id, ErrorCode::UnsupportedVersion));
+            continue;
+        }
+        if let Err(code) = call.check(&permissions::STREAMS_DESCRIBE, &group_id) {
+            response.groups.push(refused(group_id, code));
+            continue;
+        }
+        if group_id.is_empty() {
+            response.groups.push(refused(group_id, ErrorCode::InvalidGroupId));
+            continue;
+        }
+        let asked = GroupRequest::DescribeStreams { group_ids: vec![group_id.clone()] };
+        let described = match call.context.groups.ask(&group_id, asked).await {
+            Ok(GroupReply::DescribeStreams(groups)) => groups,
+            Ok(_) => vec![refused(group_id, ErrorCode::UnknownServerError)],
+            Err(code) => vec![refused(group_id, code)],
+        };
+        response.groups.extend(described.into_iter().map(|group| veil(&call, group)));
+    }
+    if request.include_topology_description {
+        for group in response.groups.iter_mut().filter(|group| group.error_code == 0) {
+            group.topology_description_status = NOT_STORED;
+        }
+    }
+    if request.include_authorized_operations {
+        for group in response.groups.iter_mut().filter(|group| group.error_code == 0) {
+            group.authorized_operations = call.operations(ResourceType::Group, &group.group_id);
+        }
+    }
+    response
+}
+
+/// Replaces a group by an error if the caller may not see all of its topics.
+fn veil(call: &Call, group: DescribedGroup) -> DescribedGroup {
+    let subtopologies = group.topology.iter().flat_map(|one| one.subtopologies.iter().flatten());
+    let may = |topic: &str| call.may(&permissions::STREAMS_DESCRIBE_TOPIC, topic);
+    let is_seen = subtopologies.into_iter().all(|one| {
+        let internal = one.repartition_source_topics.iter().chain(&one.state_changelog_topics);
+        one.source_topics.iter().chain(&one.repartition_sink_topics).all(|topic| may(topic))
+            && internal.into_iter().all(|topic| may(&topic.name))
+    });
+    if is_seen {
+        return group;
+    }
+    DescribedGroup {
+        group_id: group.group_id,
+        error_code: ErrorCode::TopicAuthorizationFailed.code(),
+        error_message: Some(
+            "The described group uses topics that the client is not authorized to describe.".into(),
+        ),
+        ..DescribedGroup::default()
+    }
+}
+
+fn refused(group_id: String, code: ErrorCode) -> DescribedGroup {
+    DescribedGroup { error_code: code.code(), group_id, ..DescribedGroup::default() }
+}

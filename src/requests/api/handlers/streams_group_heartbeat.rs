@@ -1,0 +1,155 @@
+//! StreamsGroupHeartbeat (88), versions 0-1: an instance of a Kafka Streams application joins its group, stays, leaves
+//! (KIP-1071).
+//!
+//! Served if `streams.version` is 1 and `group.coordinator.rebalance.protocols` includes `streams`.
+//!
+//! The first request of a member has the application's topology. Internal topics that it lacks are created here, with
+//! the permissions of the client. The response still names them; the next heartbeat finds them. UNKNOWN_MEMBER_ID and
+//! FENCED_MEMBER_EPOCH: join again with epoch 0, and give up all tasks. UNRELEASED_INSTANCE_ID: the previous static
+//! member has not left. STREAMS_INVALID_TOPOLOGY, GROUP_MAX_SIZE_REACHED, INVALID_REQUEST: fatal.
+
+use std::collections::BTreeSet;
+
+use super::join_group::request_context;
+use crate::api::auto_create;
+use crate::api::context::Call;
+use crate::api::forward;
+use crate::api::permissions;
+use crate::controller::names;
+use crate::controller::requests::RequestContext;
+use crate::error::{ApiError, ErrorCode};
+use crate::group::request::{GroupReply, GroupRequest};
+use crate::group::streams::configure::Status;
+use crate::group::streams::heartbeat::{StreamsAnswer, StreamsHeartbeat};
+use crate::types::is_internal_topic;
+use crate::wire::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
+use crate::wire::messages::streams_group_heartbeat::{
+    StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, Topology,
+};
+
+/// The time limit for the creation of internal topics.
+const CREATE_TIMEOUT_MS: i32 = 5_000;
+/// The time until the next heartbeat after a failure. Until then the same topics are not asked for again.
+const RETRY_MS: i32 = 5_000;
+/// The version of the CreateTopics request.
+const CREATE_VERSION: i16 = 7;
+
+pub(crate) async fn handle(
+    call: Call,
+    request: StreamsGroupHeartbeatRequest,
+) -> StreamsGroupHeartbeatResponse {
+    if !call.serves_streams_groups() {
+        return refused(ErrorCode::UnsupportedVersion);
+    }
+    if let Err(code) = call.check(&permissions::STREAMS_HEARTBEAT, &request.group_id) {
+        return refused(code);
+    }
+    if let Some(topology) = &request.topology
+        && let Err(error) = check_topics(&call, topology)
+    {
+        return StreamsAnswer::refused(&error).response;
+    }
+    let group_id = request.group_id.clone();
+    let asked = StreamsHeartbeat { context: request_context(&call), request };
+    let asked = GroupRequest::StreamsHeartbeat(Box::new(asked));
+    match call.context.groups.ask(&group_id, asked).await {
+        Ok(GroupReply::StreamsHeartbeat(answer)) => {
+            let StreamsAnswer { mut response, missing } = *answer;
+            if !missing.is_empty()
+                && let Err(why) = create(&call, missing).await
+            {
+                explain(&mut response, &why);
+            }
+            response
+        }
+        Ok(_) => refused(ErrorCode::UnknownServerError),
+        Err(code) => refused(code),
+    }
+}
+
+fn refused(code: ErrorCode) -> StreamsGroupHeartbeatResponse {
+    StreamsAnswer::refused(&code.into()).response
+}
+
+/// Checks the names of all topics of a topology, and that the client may see them.
+fn check_topics(call: &Call, topology: &Topology) -> Result<(), ApiError> {
+    let mut topics = BTreeSet::new();
+    for subtopology in &topology.subtopologies {
+        let internal =
+            subtopology.repartition_source_topics.iter().chain(&subtopology.state_changelog_topics);
+        topics.extend(internal.map(|topic| topic.name.as_str()));
+        let named = subtopology.source_topics.iter().chain(&subtopology.repartition_sink_topics);
+        topics.extend(named.map(String::as_str));
+    }
+    let of_kafka = joined(&topics, ",", is_internal_topic);
+    if !of_kafka.is_empty() {
+        let text = format!(
+            "Use of Kafka internal topics {of_kafka} in a Kafka Streams topology is prohibited."
+        );
+        return Err(ApiError::new(ErrorCode::StreamsInvalidTopology, text));
+    }
+    let invalid = joined(&topics, ",", |topic| names::validate(topic).is_err());
+    if !invalid.is_empty() {
+        let text = format!("Topic names {invalid} are not valid topic names.");
+        return Err(ApiError::new(ErrorCode::StreamsInvalidTopology, text));
+    }
+    let mut topics = topics.into_iter();
+    let denied = topics.find_map(|topic| call.check(&permissions::STREAMS_TOPIC, topic).err());
+    denied.map_or(Ok(()), |code| Err(code.into()))
+}
+
+fn joined(topics: &BTreeSet<&str>, between: &str, is_meant: impl Fn(&str) -> bool) -> String {
+    let meant: Vec<&str> = topics.iter().copied().filter(|topic| is_meant(topic)).collect();
+    meant.join(between)
+}
+
+/// Creates internal topics. The error says what went wrong, as the application is told.
+async fn create(call: &Call, topics: Vec<CreatableTopic>) -> Result<(), String> {
+    let names: Vec<String> = topics.iter().map(|topic| topic.name.clone()).collect();
+    if !call.may_cluster(&permissions::STREAMS_CREATE_ANY) {
+        let all = names.iter().map(String::as_str).collect();
+        let denied =
+            joined(&all, ", ", |topic| !call.may(&permissions::STREAMS_CREATE_TOPIC, topic));
+        if !denied.is_empty() {
+            return Err(format!("Unauthorized to CREATE on topics {denied}."));
+        }
+    }
+    let request =
+        CreateTopicsRequest { topics, timeout_ms: CREATE_TIMEOUT_MS, ..Default::default() };
+    let own = call.context.own_request(CREATE_VERSION, CREATE_TIMEOUT_MS.into());
+    let asker = RequestContext { mutations: call.mutations(0), ..own };
+    let response = forward::ask_for_client(call, request, asker).await;
+    let response = response.map_err(|code| format!("Creation failed: {}.", code.message()))?;
+    let failed = response.topics.iter().filter_map(|topic| {
+        match ErrorCode::from_code(topic.error_code) {
+            // Another member's heartbeat was faster.
+            Some(ErrorCode::None | ErrorCode::TopicAlreadyExists) => None,
+            code => {
+                let text = code.map(|code| code.message().to_owned());
+                let text = topic.error_message.clone().or(text).unwrap_or_default();
+                Some(format!("{} ({text})", topic.name))
+            }
+        }
+    });
+    let failed: Vec<String> = failed.collect();
+    if !failed.is_empty() {
+        const SHOWN_MAX: usize = 3;
+        let shown = failed[..failed.len().min(SHOWN_MAX)].join(", ");
+        return Err(match failed.len().saturating_sub(SHOWN_MAX) {
+            0 => format!("Creation failed: {shown}."),
+            others => format!("Creation failed: {shown} and {others} more."),
+        });
+    }
+    auto_create::wait_until_known(&call.context, names.iter()).await;
+    Ok(())
+}
+
+/// Adds to the status about missing topics why they are still missing.
+fn explain(response: &mut StreamsGroupHeartbeatResponse, why: &str) {
+    response.heartbeat_interval_ms = response.heartbeat_interval_ms.max(RETRY_MS);
+    let mut statuses = response.status.iter_mut().flatten();
+    let status = statuses.find(|one| one.status_code == Status::MissingInternalTopics.code());
+    if let Some(status) = status {
+        status.status_detail = format!("{}; {why}", status.status_detail);
+    }
+}

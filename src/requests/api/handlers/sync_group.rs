@@ -1,0 +1,33 @@
+//! SyncGroup (14), versions 0-5: returns the member's assignment. The leader's request has the assignments of all
+//! members.
+//!
+//! v3 adds static members (KIP-345); v5 requires the protocol's type and name (KIP-559).
+//!
+//! Other members wait for the leader's request. REBALANCE_IN_PROGRESS and ILLEGAL_GENERATION: rejoin.
+//! UNKNOWN_MEMBER_ID: join without a member id. The assignments are written to the log before any member gets one, so a
+//! new coordinator knows them all.
+
+use crate::api::context::Call;
+use crate::api::permissions;
+use crate::error::ErrorCode;
+use crate::group::request::{GroupReply, GroupRequest};
+use crate::wire::messages::sync_group::{SyncGroupRequest, SyncGroupResponse};
+
+pub(crate) async fn handle(call: Call, request: SyncGroupRequest) -> SyncGroupResponse {
+    if call.version >= 5 && (request.protocol_type.is_none() || request.protocol_name.is_none()) {
+        return refused(ErrorCode::InconsistentGroupProtocol);
+    }
+    let group_id = request.group_id.clone();
+    if let Err(code) = call.check(&permissions::SYNC_GROUP, &group_id) {
+        return refused(code);
+    }
+    match call.context.groups.ask(&group_id, GroupRequest::Sync(request)).await {
+        Ok(GroupReply::Sync(response)) => response,
+        Ok(_) => refused(ErrorCode::UnknownServerError),
+        Err(code) => refused(code),
+    }
+}
+
+fn refused(code: ErrorCode) -> SyncGroupResponse {
+    SyncGroupResponse { error_code: code.code(), ..SyncGroupResponse::default() }
+}

@@ -1,0 +1,125 @@
+//! TxnOffsetCommit (28), versions 0–6: commits offsets of a group together with a transaction.
+//!
+//! v3 names the group member (KIP-447); v4 can tell a producer to abort (KIP-890); v5 adds the partition of the group's
+//! offsets to the transaction, for which older clients use AddOffsetsToTxn; v6 names topics by id (KIP-1319).
+//!
+//! The offsets are written to the group's partition as part of the transaction, and are pending until the marker
+//! arrives. OffsetFetch with `require_stable` fails for such partitions in the meantime. The errors are those of
+//! OffsetCommit and of a first write in a transaction (see `verification`). ILLEGAL_GENERATION and UNKNOWN_MEMBER_ID go
+//! to members that have lost their partitions, so that they cannot overwrite the offsets of others.
+
+use super::offset_commit::remove_refused;
+use crate::api::context::Call;
+use crate::api::permissions;
+use crate::api::verification::{Supports, add_or_verify};
+use crate::error::ErrorCode;
+use crate::group::commit_messages::{CommitRequest, CommitResponse};
+use crate::group::request::{GroupReply, GroupRequest};
+use crate::log::producers::{Beginning, Voucher};
+use crate::types::{NONE, OFFSETS_TOPIC, TopicIdPartition, TopicPartition};
+use crate::wire::messages::txn_offset_commit::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
+use crate::wire::records::NO_SEQUENCE;
+
+pub(crate) async fn handle(
+    call: Call,
+    mut request: TxnOffsetCommitRequest,
+) -> TxnOffsetCommitResponse {
+    let granted = call
+        .check(&permissions::COMMIT_IN_TRANSACTION, &request.transactional_id)
+        .and_then(|()| call.check(&permissions::COMMIT_IN_TRANSACTION_GROUP, &request.group_id));
+    if let Err(code) = granted {
+        return request.refused(code);
+    }
+    let (permission, has_ids) = (&permissions::COMMIT_IN_TRANSACTION_TOPIC, call.version >= 6);
+    let mut response = remove_refused(&call, &mut request, permission, has_ids);
+    if !request.topics.is_empty() {
+        response.merge(commit(&call, request).await);
+    }
+    for code in response.codes() {
+        // Producers before 2.0 cannot handle this error.
+        if call.version < 2 && *code == ErrorCode::CoordinatorLoadInProgress.code() {
+            *code = ErrorCode::CoordinatorNotAvailable.code();
+        }
+    }
+    response
+}
+
+async fn commit(call: &Call, request: TxnOffsetCommitRequest) -> TxnOffsetCommitResponse {
+    if request.group_id.is_empty() {
+        return request.refused(ErrorCode::InvalidGroupId);
+    }
+    let voucher = match vouch(call, &request).await {
+        Ok(voucher) => voucher,
+        Err(code) => return request.refused(client_error(code)),
+    };
+    let group_id = request.group_id.clone();
+    let otherwise = request.refused(ErrorCode::UnknownServerError);
+    let asked = GroupRequest::CommitInTransaction { request, version: call.version, voucher };
+    match call.context.groups.ask(&group_id, asked).await {
+        Ok(GroupReply::CommitInTransaction(committed)) => committed,
+        Ok(_) => otherwise,
+        Err(code) => otherwise.with_code(code),
+    }
+}
+
+/// Asks the transaction coordinator for permission, if this is the transaction's first write to the partition of the
+/// group's offsets.
+async fn vouch(call: &Call, request: &TxnOffsetCommitRequest) -> Result<Voucher, ErrorCode> {
+    let context = &call.context;
+    let supports = Supports::in_txn_offset_commit(call.version);
+    let enabled = context.config.load().transaction_partition_verification_enable();
+    if !supports.add_partition() && !enabled {
+        return Ok(Voucher::Waived);
+    }
+    let partition =
+        context.groups.partition_for(&request.group_id).ok_or(ErrorCode::NotCoordinator)?;
+    let topic_id = context.image().topics.id(OFFSETS_TOPIC).ok_or(ErrorCode::NotCoordinator)?;
+    let id = TopicIdPartition { topic_id, partition };
+    let replica = context.replica(&id).map_err(|_| ErrorCode::NotCoordinator)?;
+    // A follower must not add its partition to the transaction.
+    replica.check_leader(NONE).map_err(|_| ErrorCode::NotCoordinator)?;
+    let beginning = Beginning {
+        producer_id: request.producer_id,
+        producer_epoch: request.producer_epoch,
+        base_sequence: NO_SEQUENCE,
+        supports_epoch_bump: supports.add_partition(),
+    };
+    let now = context.clock.now();
+    // The partition needs no permission if it knows the transaction already. Otherwise the guard goes with the append.
+    let verifying = replica.with_log(move |log| {
+        let ended_by = log.producers().ended_by(beginning.producer_id);
+        (log.verify(&beginning, now), ended_by)
+    });
+    let (verified, ended_by) = verifying.await?;
+    let Some(guard) = verified.map_err(|error| error.code)? else { return Ok(Voucher::None) };
+    let partition = TopicPartition::new(OFFSETS_TOPIC, partition);
+    let id = &request.transactional_id;
+    add_or_verify(context, id, &beginning, partition, supports, ended_by).await?;
+    Ok(if enabled { Voucher::Guard(guard) } else { Voucher::Waived })
+}
+
+/// The error of a failed verification for clients of a coordinator.
+const fn client_error(code: ErrorCode) -> ErrorCode {
+    match code {
+        // The coordinator was asked about several partitions at once. It does not know one of them, and added none.
+        ErrorCode::NetworkException | ErrorCode::OperationNotAttempted => {
+            ErrorCode::CoordinatorLoadInProgress
+        }
+        ErrorCode::UnknownTopicOrPartition
+        | ErrorCode::NotEnoughReplicas
+        | ErrorCode::RequestTimedOut => ErrorCode::CoordinatorNotAvailable,
+        ErrorCode::NotLeaderOrFollower | ErrorCode::KafkaStorageError => ErrorCode::NotCoordinator,
+        code => code,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn producers_try_again_after_a_question_that_was_not_attempted() {
+        let told = client_error(ErrorCode::OperationNotAttempted);
+        assert_eq!(told, ErrorCode::CoordinatorLoadInProgress);
+    }
+}

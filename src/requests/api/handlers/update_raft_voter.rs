@@ -1,0 +1,62 @@
+//! UpdateRaftVoter (82), version 0: a voter tells the leader of the metadata quorum its directory, its listeners and
+//! the levels of `kraft.version` that it supports (KIP-853). Only on controller listeners.
+//!
+//! With voters in the log the leader writes what is new. With those of the configuration it remembers it, and can move
+//! them into the log when `kraft.version` rises.
+//!
+//! Errors, with the current leader: FENCED_LEADER_EPOCH, UNKNOWN_LEADER_EPOCH, NOT_LEADER_OR_FOLLOWER, INVALID_REQUEST,
+//! VOTER_NOT_FOUND, and REQUEST_TIMED_OUT while another change is under way.
+
+use crate::api::context::Call;
+use crate::api::permissions;
+use crate::api::quorum::{check_cluster, check_sender, leader, leader_endpoint};
+use crate::error::ErrorCode;
+use crate::raft::machine::step::VoterChange;
+use crate::raft::voters::{Endpoint, ReplicaKey, Voter};
+use crate::wire::messages::update_raft_voter::{
+    CurrentLeader, UpdateRaftVoterRequest, UpdateRaftVoterResponse,
+};
+
+pub(crate) async fn handle(call: Call, request: UpdateRaftVoterRequest) -> UpdateRaftVoterResponse {
+    let outcome = match asked(&call, &request) {
+        Ok(change) => call.context.quorum.change_voters(change).await.map_err(|error| error.code),
+        Err(code) => Err(code),
+    };
+    let (leader_id, leader_epoch) = leader(&call);
+    let (_, host, port) = leader_endpoint(&call).unwrap_or_default();
+    UpdateRaftVoterResponse {
+        error_code: outcome.err().map_or(0, ErrorCode::code),
+        current_leader: CurrentLeader {
+            leader_id,
+            leader_epoch,
+            host,
+            port: port.into(),
+            ..Default::default()
+        },
+        ..Default::default()
+    }
+}
+
+fn asked(call: &Call, request: &UpdateRaftVoterRequest) -> Result<VoterChange, ErrorCode> {
+    check_sender(call, &permissions::UPDATE_RAFT_VOTER)?;
+    check_cluster(&call.context, request.cluster_id.as_deref())?;
+    let listener = call.context.config.load().controller_listener_name();
+    let endpoints = request.listeners.iter().map(|listener| Endpoint {
+        name: listener.name.clone(),
+        host: listener.host.clone(),
+        port: listener.port,
+    });
+    let mut endpoints: Vec<_> = endpoints.collect();
+    let default = endpoints.iter().position(|at| at.name.eq_ignore_ascii_case(&listener));
+    let versions = &request.kraft_version_feature;
+    let (min, max) = (versions.min_supported_version, versions.max_supported_version);
+    let is_named = request.voter_id >= 0 && !request.voter_directory_id.is_zero();
+    let Some(default) = default.filter(|_| is_named && 0 <= min && min <= max) else {
+        return Err(ErrorCode::InvalidRequest);
+    };
+    // Controllers connect to the first one.
+    endpoints.swap(0, default);
+    let key = ReplicaKey::new(request.voter_id, request.voter_directory_id);
+    let voter = Voter { key, endpoints, kraft_versions: (min, max) };
+    Ok(VoterChange::Update { voter, epoch: request.current_leader_epoch })
+}

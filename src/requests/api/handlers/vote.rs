@@ -1,0 +1,48 @@
+//! Vote (52), versions 0-2: a candidate for the quorum's leadership asks for a vote (KIP-595).
+//!
+//! v1 names the receiving voter (KIP-853), v2 has the pre-vote (KIP-996). Only on controller listeners.
+//!
+//! The candidate's log must be at least as long as the voter's: a later epoch at its end, or the same and no smaller
+//! offset. A vote is on the disk before it is sent, or a voter that restarts could vote twice in one epoch.
+//!
+//! Errors: FENCED_LEADER_EPOCH, INVALID_REQUEST for an impossible epoch or offset, INVALID_VOTER_KEY if another voter
+//! is meant, BROKER_NOT_AVAILABLE while the node starts or stops. Other than Kafka's, this epoch does not move for a
+//! candidate that is not a voter.
+
+use crate::api::context::Call;
+use crate::api::permissions;
+use crate::api::quorum::{Verdict, check_cluster, check_sender, elect, only, verdict_response};
+use crate::error::ErrorCode;
+use crate::raft::machine::shape::OffsetAndEpoch;
+use crate::raft::machine::step::ElectionRequest;
+use crate::raft::voters::ReplicaKey;
+use crate::wire::messages::vote::{PartitionData, VoteRequest, VoteResponse};
+
+pub(crate) async fn handle(call: Call, request: VoteRequest) -> VoteResponse {
+    match asked(&call, &request) {
+        Ok(request) => {
+            let verdict = elect(&call, request).await;
+            let granted = verdict.granted;
+            let mut response = verdict_response!(vote::VoteResponse, verdict);
+            let partitions = response.topics.iter_mut().flat_map(|topic| &mut topic.partitions);
+            partitions.for_each(|partition| partition.vote_granted = granted);
+            response
+        }
+        Err(error) => VoteResponse { error_code: error.code(), ..Default::default() },
+    }
+}
+
+fn asked(call: &Call, request: &VoteRequest) -> Result<ElectionRequest, ErrorCode> {
+    check_sender(call, &permissions::VOTE)?;
+    check_cluster(&call.context, request.cluster_id.as_deref())?;
+    let topics =
+        request.topics.iter().map(|topic| (topic.topic_name.as_str(), &topic.partitions[..]));
+    let partition: &PartitionData = only(topics, |partition| partition.partition_index)?;
+    Ok(ElectionRequest::Vote {
+        candidate: ReplicaKey::new(partition.replica_id, partition.replica_directory_id),
+        epoch: partition.replica_epoch,
+        last: OffsetAndEpoch::new(partition.last_offset, partition.last_offset_epoch),
+        voter: ReplicaKey::new(request.voter_id, partition.voter_directory_id),
+        pre_vote: partition.pre_vote,
+    })
+}

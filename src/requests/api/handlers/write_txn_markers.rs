@@ -1,0 +1,197 @@
+//! WriteTxnMarkers (27), versions 1–2: a transaction coordinator ends transactions in the partitions that this node
+//! leads.
+//!
+//! v2 has the producer's transaction version (KIP-1228): from 2 on, a late marker cannot end a later transaction.
+//! Markers for the offsets of groups go through the group's shard, which needs the outcome. This node's own coordinator
+//! calls [`write`] directly.
+//!
+//! Errors of a partition: after UNKNOWN_TOPIC_OR_PARTITION and NOT_LEADER_OR_FOLLOWER the coordinator looks for the new
+//! leader and retries, as long as the topic exists; after INVALID_PRODUCER_EPOCH and TRANSACTION_COORDINATOR_FENCED it
+//! drops the marker, because a newer coordinator has ended the transaction. A repeated marker is written again and has
+//! no effect. REQUEST_TIMED_OUT: the marker is not on all in-sync replicas yet. The response comes without it, because
+//! the coordinator sends one request at a time, and the markers of other partitions must not wait. KAFKA_STORAGE_ERROR:
+//! something is wrong with the log.
+
+use std::collections::{BTreeMap, HashMap};
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout_at};
+
+use crate::api::context::{Call, Context};
+use crate::api::permissions;
+use crate::coordinator::transactional::End;
+use crate::error::ErrorCode;
+use crate::metadata::Image;
+use crate::partition::append::AppendResult;
+use crate::types::{NONE, OFFSETS_TOPIC, PartitionId, TopicIdPartition};
+use crate::wire::messages::write_txn_markers::{
+    WritableTxnMarker, WritableTxnMarkerPartitionResult, WritableTxnMarkerResult,
+    WritableTxnMarkerTopicResult, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
+};
+
+/// How long a response waits for markers to be committed.
+const COMMIT_WAIT: Duration = Duration::from_secs(5);
+
+/// Serves a request of another coordinator, or of an administrator who aborts a hanging transaction.
+pub(crate) async fn handle(call: Call, request: WriteTxnMarkersRequest) -> WriteTxnMarkersResponse {
+    let granted = match call.may_cluster(&permissions::ABORT_TRANSACTION) {
+        true => Ok(()),
+        false => call.check_cluster(&permissions::WRITE_TXN_MARKERS),
+    };
+    write_if(&call.context, granted, request).await
+}
+
+/// The marker of one partition.
+enum Started {
+    Refused(ErrorCode),
+    Sent(oneshot::Receiver<AppendResult>),
+    Group(oneshot::Receiver<Result<(), ErrorCode>>),
+}
+
+type Results = BTreeMap<i64, Vec<WritableTxnMarkerTopicResult>>;
+
+/// Writes all markers at once, and returns when each is committed or refused.
+pub(in crate::api) async fn write(
+    context: &Context,
+    request: WriteTxnMarkersRequest,
+) -> WriteTxnMarkersResponse {
+    write_if(context, Ok(()), request).await
+}
+
+async fn write_if(
+    context: &Context,
+    granted: Result<(), ErrorCode>,
+    request: WriteTxnMarkersRequest,
+) -> WriteTxnMarkersResponse {
+    let image = context.image();
+    let mut started = Vec::new();
+    for marker in request.markers {
+        let end = end(&marker);
+        for topic in marker.topics {
+            let begin = |partition| match granted {
+                Ok(()) => (partition, start(context, &image, &topic.name, partition, end)),
+                Err(code) => (partition, Started::Refused(code)),
+            };
+            let partitions: Vec<_> = topic.partition_indexes.iter().copied().map(begin).collect();
+            started.push((marker.producer_id, topic.name, partitions));
+        }
+    }
+    let deadline = Instant::now() + COMMIT_WAIT;
+    let mut results = Results::new();
+    let mut places: HashMap<(i64, String), usize> = HashMap::new();
+    for (producer_id, name, partitions) in started {
+        let mut topic = WritableTxnMarkerTopicResult { name, ..Default::default() };
+        for (partition_index, started) in partitions {
+            let refused = finish(started, deadline).await.err();
+            let error_code = refused.unwrap_or(ErrorCode::None).code();
+            topic.partitions.push(WritableTxnMarkerPartitionResult {
+                partition_index,
+                error_code,
+                ..Default::default()
+            });
+        }
+        // The results are grouped by producer.
+        let topics = results.entry(producer_id).or_default();
+        match places.get(&(producer_id, topic.name.clone())) {
+            Some(&at) => topics[at].partitions.extend(topic.partitions),
+            None => {
+                places.insert((producer_id, topic.name.clone()), topics.len());
+                topics.push(topic);
+            }
+        }
+    }
+    let of_producer = |(producer_id, topics)| WritableTxnMarkerResult {
+        producer_id,
+        topics,
+        ..Default::default()
+    };
+    let markers = results.into_iter().map(of_producer).collect();
+    WriteTxnMarkersResponse { markers, ..Default::default() }
+}
+
+fn start(
+    context: &Context,
+    image: &Image,
+    topic: &str,
+    partition: PartitionId,
+    end: End,
+) -> Started {
+    let replica = image
+        .topics
+        .id(topic)
+        .and_then(|topic_id| context.partitions.get(&TopicIdPartition { topic_id, partition }));
+    let Some(replica) = replica else {
+        return Started::Refused(ErrorCode::UnknownTopicOrPartition);
+    };
+    if let Err(code) = replica.check_leader(NONE) {
+        return Started::Refused(code);
+    }
+    if topic == OFFSETS_TOPIC {
+        let started = context.groups.end_transaction(partition, end);
+        return started.map_or_else(|code| Started::Refused(for_coordinator(code)), Started::Group);
+    }
+    let (append, answer) = end.append(&replica, context.clock.now());
+    match replica.append(append) {
+        Ok(()) => Started::Sent(answer),
+        Err(code) => Started::Refused(code),
+    }
+}
+
+/// Waits until the marker is committed or refused.
+async fn finish(started: Started, deadline: Instant) -> Result<(), ErrorCode> {
+    let result = match started {
+        Started::Refused(code) => return Err(code),
+        Started::Sent(answer) => timeout_at(deadline, answer)
+            .await
+            .map(|answer| answer.map(|result| result.map(drop).map_err(|error| error.code))),
+        Started::Group(answer) => timeout_at(deadline, answer).await,
+    };
+    match result {
+        Ok(Ok(result)) => result.map_err(for_coordinator),
+        // The partition or the shard has lost the leadership, or starts again.
+        Ok(Err(_)) => Err(ErrorCode::NotLeaderOrFollower),
+        Err(_) => Err(ErrorCode::RequestTimedOut),
+    }
+}
+
+/// The error for the coordinator. A coordinator of Apache Kafka ends its whole broker at any error but these.
+const fn for_coordinator(code: ErrorCode) -> ErrorCode {
+    match code {
+        ErrorCode::UnknownTopicOrPartition
+        | ErrorCode::NotLeaderOrFollower
+        | ErrorCode::NotEnoughReplicas
+        | ErrorCode::NotEnoughReplicasAfterAppend
+        | ErrorCode::RequestTimedOut
+        | ErrorCode::InvalidProducerEpoch
+        | ErrorCode::TransactionCoordinatorFenced => code,
+        // The group's shard is not ready, or is on another node by now.
+        ErrorCode::CoordinatorNotAvailable
+        | ErrorCode::CoordinatorLoadInProgress
+        | ErrorCode::NotCoordinator => ErrorCode::NotLeaderOrFollower,
+        // For example a damaged log, which cannot be opened. The coordinator tries again.
+        _ => ErrorCode::KafkaStorageError,
+    }
+}
+
+fn end(marker: &WritableTxnMarker) -> End {
+    End {
+        producer_id: marker.producer_id,
+        producer_epoch: marker.producer_epoch,
+        coordinator_epoch: marker.coordinator_epoch,
+        is_committed: marker.transaction_result,
+        transaction_version: i16::from(marker.transaction_version),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_damaged_log_does_not_end_the_coordinators_broker() {
+        assert_eq!(for_coordinator(ErrorCode::CorruptMessage), ErrorCode::KafkaStorageError);
+        let fenced = ErrorCode::TransactionCoordinatorFenced;
+        assert_eq!(for_coordinator(fenced), fenced);
+    }
+}

@@ -1,0 +1,34 @@
+//! Kafka's tools. Each prints what Kafka's tool prints, and ends with its exit code.
+
+pub(super) mod acls;
+pub(super) mod broker_api_versions;
+pub(super) mod client_compatibility_test;
+pub(super) mod client_metrics;
+pub(super) mod cluster;
+pub(super) mod configs;
+pub(super) mod console_consumer;
+pub(super) mod console_producer;
+pub(super) mod consumer_groups;
+pub(super) mod consumer_perf_test;
+pub(super) mod delegation_tokens;
+pub(super) mod delete_records;
+pub(super) mod dump_log;
+pub(super) mod e2e_latency;
+pub(super) mod features;
+pub(super) mod get_offsets;
+pub(super) mod groups;
+pub(super) mod leader_election;
+pub(super) mod log_dirs;
+pub(super) mod metadata_quorum;
+pub(super) mod metadata_shell;
+pub(super) mod producer_perf_test;
+pub(super) mod reassign_partitions;
+pub(super) mod replica_verification;
+pub(super) mod share_consumer_perf_test;
+pub(super) mod share_groups;
+pub(super) mod streams_groups;
+pub(super) mod topics;
+pub(super) mod transactions;
+pub(super) mod verifiable_consumer;
+pub(super) mod verifiable_producer;
+pub(super) mod verifiable_share_consumer;

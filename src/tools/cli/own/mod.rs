@@ -1,0 +1,12 @@
+//! The tools that Kafka does not have. `command` is their common frame.
+
+pub(super) mod backup;
+pub(super) mod brokers;
+pub(super) mod cluster_status;
+pub(super) mod command;
+pub(super) mod drain;
+pub(super) mod progress;
+pub(super) mod rebalance;
+pub(super) mod roll;
+pub(super) mod units;
+pub(super) mod why;
