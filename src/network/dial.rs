@@ -102,7 +102,7 @@ async fn connect_one(address: SocketAddr, buffers: Buffers) -> io::Result<TcpStr
 }
 
 /// The error that says most about a host: a refusal shows that the host was reached.
-pub fn main_error(mut errors: Vec<(SocketAddr, io::Error)>) -> io::Error {
+pub(crate) fn main_error(mut errors: Vec<(SocketAddr, io::Error)>) -> io::Error {
     errors.sort_by_key(|(_, error)| !is_refusal(error));
     let first = errors.into_iter().next();
     first.map_or_else(|| io::ErrorKind::NotFound.into(), |(_, error)| error)

@@ -84,7 +84,7 @@ impl Patterns {
 
     /// The ACLs of all prefixes of `name`, the longest first. Costs a look-up for each such prefix, and for each
     /// position at which other prefixes diverge from the name.
-    pub fn prefixes_of<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a Rules> {
+    pub(crate) fn prefixes_of<'a>(&'a self, name: &str) -> impl Iterator<Item = &'a Rules> {
         let mut rest = Some(name);
         std::iter::from_fn(move || {
             while let Some(probe) = rest {
@@ -102,7 +102,7 @@ impl Patterns {
     }
 
     /// Every whole name with its ACLs.
-    pub fn literals(&self) -> impl Iterator<Item = (&str, &Rules)> {
+    pub(crate) fn literals(&self) -> impl Iterator<Item = (&str, &Rules)> {
         self.literal.iter().map(|(name, rules)| (&**name, rules))
     }
 

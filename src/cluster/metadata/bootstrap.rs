@@ -16,7 +16,7 @@ use crate::types::METADATA_TOPIC;
 use crate::wire::stored::metadata::{FeatureLevelRecord, MetadataRecord};
 
 /// The name of the file of releases before Kafka 4.4.
-pub const BOOTSTRAP_CHECKPOINT: &str = "bootstrap.checkpoint";
+pub(crate) const BOOTSTRAP_CHECKPOINT: &str = "bootstrap.checkpoint";
 
 /// The default feature levels of a new cluster at `version`, including `metadata.version` and `kraft.version`.
 pub fn default_levels(version: MetadataVersion) -> BTreeMap<String, i16> {

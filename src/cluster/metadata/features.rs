@@ -195,7 +195,7 @@ impl MetadataVersion {
     }
 
     /// Whether partitions have eligible leader replicas (KIP-966), once their feature is on.
-    pub const fn is_elr_supported(self) -> bool {
+    pub(crate) const fn is_elr_supported(self) -> bool {
         self.0 >= 23
     }
 
@@ -234,7 +234,7 @@ impl MetadataVersion {
     }
 
     /// The version of Fetch between brokers.
-    pub const fn fetch_request_version(self) -> i16 {
+    pub(crate) const fn fetch_request_version(self) -> i16 {
         match self.0 {
             27.. => 18,
             21.. => 17,
@@ -246,7 +246,7 @@ impl MetadataVersion {
     }
 
     /// The version of ListOffsets between brokers.
-    pub const fn list_offset_request_version(self) -> i16 {
+    pub(crate) const fn list_offset_request_version(self) -> i16 {
         match self.0 {
             29.. => 11,
             25.. => 10,

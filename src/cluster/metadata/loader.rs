@@ -31,7 +31,7 @@ impl Loader {
     }
 
     /// Whether a transaction is open.
-    pub const fn is_in_transaction(&self) -> bool {
+    pub(crate) const fn is_in_transaction(&self) -> bool {
         self.before.is_some()
     }
 

@@ -24,7 +24,7 @@ use crate::wire::stored::metadata::{
 
 /// The records of one batch of the metadata log, each with its offset. `bytes_max` limits the uncompressed size of the
 /// batch. A control batch has none.
-pub fn each_record(
+pub(crate) fn each_record(
     batch: &Batch<'_>,
     bytes_max: usize,
     mut each: impl FnMut(Offset, MetadataRecord) -> Result<(), Error>,
@@ -78,7 +78,11 @@ impl Image {
     }
 
     /// As `to_records`, one record at a time, so that a snapshot of a large cluster need not fit into memory twice.
-    pub fn visit_records(&self, version: MetadataVersion, mut write: impl FnMut(MetadataRecord)) {
+    pub(crate) fn visit_records(
+        &self,
+        version: MetadataVersion,
+        mut write: impl FnMut(MetadataRecord),
+    ) {
         self.write_features(&mut write);
         for broker in self.cluster.brokers.values() {
             write(broker_record(broker, version));

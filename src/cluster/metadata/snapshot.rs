@@ -31,7 +31,7 @@ use crate::wire::stored::raft::{
 };
 
 /// The ending of every snapshot's file name.
-pub const SUFFIX: &str = ".checkpoint";
+pub(crate) const SUFFIX: &str = ".checkpoint";
 
 const BATCH_RECORDS_MAX: usize = 1_024;
 const BATCH_BYTES_MAX: usize = 1 << 20;

@@ -14,11 +14,11 @@ pub const PRODUCER_BYTE_RATE: &str = "producer_byte_rate";
 /// Bytes per second that a client may fetch.
 pub const CONSUMER_BYTE_RATE: &str = "consumer_byte_rate";
 /// Thread time, as a percentage of one thread.
-pub const REQUEST_PERCENTAGE: &str = "request_percentage";
+pub(crate) const REQUEST_PERCENTAGE: &str = "request_percentage";
 /// Partitions per second that a client may create or delete.
 pub const CONTROLLER_MUTATION_RATE: &str = "controller_mutation_rate";
 /// Connections per second from one address.
-pub const CONNECTION_CREATION_RATE: &str = "connection_creation_rate";
+pub(crate) const CONNECTION_CREATION_RATE: &str = "connection_creation_rate";
 
 /// The type of a quota's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -25,7 +25,7 @@ const NO_START: Offset = NONE as Offset;
 ///
 /// If two ranges have the same record, that with more deliveries counts, and else that with the higher state. So it
 /// does not matter which of them is newer, or whether one is written twice.
-pub fn combine(known: &[Batch], new: &[Batch], start: Offset) -> Vec<Batch> {
+pub(crate) fn combine(known: &[Batch], new: &[Batch], start: Offset) -> Vec<Batch> {
     let from = if start == NO_START { Offset::MIN } else { start };
     let clipped = |batch: &Batch| Batch { first: batch.first.max(from), ..*batch };
     let mut waiting: Vec<Batch> =

@@ -43,7 +43,7 @@ impl Persister {
 
     /// One coordinator in memory, without a network. It knows every topic.
     #[cfg(test)]
-    pub fn in_memory() -> Self {
+    pub(crate) fn in_memory() -> Self {
         Self(Arc::new(Way::Memory(super::memory::Memory::new())))
     }
 

@@ -69,12 +69,12 @@ impl Status {
     }
 
     /// Whether the transaction is ending: the decision is written, and markers are missing.
-    pub const fn is_preparing(self) -> bool {
+    pub(crate) const fn is_preparing(self) -> bool {
         matches!(self, Self::PrepareCommit | Self::PrepareAbort)
     }
 
     /// Whether an unused id in this state may be removed.
-    pub const fn may_expire(self) -> bool {
+    pub(crate) const fn may_expire(self) -> bool {
         matches!(self, Self::Empty | Self::CompleteCommit | Self::CompleteAbort)
     }
 }
@@ -128,12 +128,12 @@ impl Transaction {
     }
 
     /// Whether the epoch cannot rise any more: the highest one is reserved for fencing.
-    pub const fn is_epoch_exhausted(&self) -> bool {
+    pub(crate) const fn is_epoch_exhausted(&self) -> bool {
         is_epoch_exhausted(self.producer_epoch)
     }
 
     /// Whether an external coordinator ends the transaction, without a time limit.
-    pub const fn is_two_phase(&self) -> bool {
+    pub(crate) const fn is_two_phase(&self) -> bool {
         self.timeout_ms == i32::MAX
     }
 
@@ -160,6 +160,6 @@ pub(super) const fn may_change_to(from: Status, to: Status) -> bool {
     }
 }
 /// Whether a producer with this epoch needs another id.
-pub const fn is_epoch_exhausted(epoch: i16) -> bool {
+pub(crate) const fn is_epoch_exhausted(epoch: i16) -> bool {
     epoch >= i16::MAX - 1
 }

@@ -28,7 +28,7 @@ use crate::wire::message::{Message, Request};
 use crate::wire::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
 
 /// The longest response: a gigabyte, far above the size that any setting makes a broker send.
-pub const FRAME_BYTES_MAX: usize = 1 << 30;
+pub(crate) const FRAME_BYTES_MAX: usize = 1 << 30;
 
 /// The settings of a connection.
 #[derive(Clone, Debug)]

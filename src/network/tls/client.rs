@@ -68,7 +68,7 @@ impl Client {
     }
 
     /// The name that rustls expects for a connection to `host`.
-    pub fn server_name(&self, host: &str) -> Result<ServerName<'static>, String> {
+    pub(crate) fn server_name(&self, host: &str) -> Result<ServerName<'static>, String> {
         let bare = host.trim_start_matches('[').trim_end_matches(']');
         // An address may name a network interface: `fe80::1%eth0`.
         let bare = bare.split_once('%').map_or(bare, |(address, _)| address).trim_end_matches('.');

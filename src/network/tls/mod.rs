@@ -44,7 +44,7 @@ pub(crate) use curves::is_es512_signature;
 pub use server::{Ending, Server};
 
 /// The private key in a PEM text, decrypted by `password` if it is encrypted.
-pub fn private_key(
+pub(crate) fn private_key(
     text: &str,
     password: Option<&str>,
 ) -> Result<rustls::pki_types::PrivateKeyDer<'static>, String> {

@@ -187,7 +187,7 @@ impl Machine {
     }
 
     /// Starts all sessions and timers, when this controller becomes active.
-    pub fn activate(&mut self, now: Millis) {
+    pub(crate) fn activate(&mut self, now: Millis) {
         let serving: Vec<_> = self
             .brokers()
             .filter(|broker| !broker.fenced)
@@ -203,7 +203,7 @@ impl Machine {
     }
 
     /// The first records of an active controller; `bootstrap` if the log is empty.
-    pub fn activation_records(&self, bootstrap: &[VersionedRecord]) -> Vec<VersionedRecord> {
+    pub(crate) fn activation_records(&self, bootstrap: &[VersionedRecord]) -> Vec<VersionedRecord> {
         let isr_min = self.settings.config.min_insync_replicas();
         let committed = self.transaction.as_ref().unwrap_or(self.image());
         let first = activation::records(committed, bootstrap, isr_min, self.transaction.is_some());
@@ -357,7 +357,7 @@ impl Machine {
     }
 
     /// Merges the changes into the image, so that deleted topics leave the memory. Call it now and then.
-    pub fn merge_changes(&mut self) {
+    pub(crate) fn merge_changes(&mut self) {
         self.delta = Delta::new(self.delta.image());
     }
 

@@ -16,7 +16,7 @@ use crate::wire::records::{Batch, BatchBuilder, split};
 use crate::wire::stored::metadata::MetadataRecord;
 
 /// Records in the form of the log. Error: a record has a field that its version cannot hold.
-pub fn encode_records(records: &[VersionedRecord]) -> Result<Vec<Bytes>, EncodeError> {
+pub(crate) fn encode_records(records: &[VersionedRecord]) -> Result<Vec<Bytes>, EncodeError> {
     records.iter().map(|(record, version)| record.encode(*version)).collect()
 }
 
@@ -101,7 +101,7 @@ pub fn control(bytes: &[u8]) -> Result<Vec<(Offset, Control)>, Error> {
 /// The epoch, first and last offset of each whole batch in `bytes`.
 ///
 /// Errors: bytes that are no batch, a wrong checksum.
-pub fn outline(bytes: &[u8]) -> Result<Vec<(LeaderEpoch, Offset, Offset)>, Error> {
+pub(crate) fn outline(bytes: &[u8]) -> Result<Vec<(LeaderEpoch, Offset, Offset)>, Error> {
     let headers = split(bytes).map(|batch| {
         let batch = batch.map_err(|error| corrupt(-1, &error))?;
         let header = batch.header();

@@ -59,7 +59,7 @@ impl Control {
 }
 
 /// The voters in a record.
-pub fn voters_of(record: VotersRecord) -> VoterSet {
+pub(crate) fn voters_of(record: VotersRecord) -> VoterSet {
     VoterSet::new(record.voters.into_iter().map(|voter| {
         let versions = voter.kraft_version_feature;
         Voter {
@@ -79,7 +79,7 @@ pub fn voters_of(record: VotersRecord) -> VoterSet {
 }
 
 /// The record that holds these voters.
-pub fn voters_record(voters: &VoterSet) -> VotersRecord {
+pub(crate) fn voters_record(voters: &VoterSet) -> VotersRecord {
     let voters = voters.iter().map(|voter| stored::Voter {
         voter_id: voter.key.id,
         voter_directory_id: voter.key.directory_id,
@@ -110,7 +110,7 @@ fn encode(message: &impl Message) -> Bytes {
 }
 
 /// How many records name the voters: with a new level of `kraft.version` there is one more.
-pub const fn voters_len(with_version: bool) -> Offset {
+pub(crate) const fn voters_len(with_version: bool) -> Offset {
     if with_version { 2 } else { 1 }
 }
 
@@ -129,7 +129,7 @@ fn control_batch(first: Offset, epoch: LeaderEpoch) -> BatchBuilder {
 }
 
 /// The batch that changes the voters at offset `first`, and with `version` the level of `kraft.version` too.
-pub fn voters_batch(
+pub(crate) fn voters_batch(
     (first, epoch): (Offset, LeaderEpoch),
     version: Option<i16>,
     voters: &VoterSet,
@@ -159,7 +159,7 @@ pub struct LeaderChange<'a> {
 
 impl LeaderChange<'_> {
     /// The batch, as written at `now`.
-    pub fn to_batch(self, now: Millis) -> Bytes {
+    pub(crate) fn to_batch(self, now: Millis) -> Bytes {
         let voter = |id| LeaderChangeVoter { voter_id: id, ..Default::default() };
         let message = LeaderChangeMessage {
             leader_id: self.leader_id,

@@ -373,7 +373,7 @@ impl Quorum {
     ///
     /// Errors: `NOT_CONTROLLER` (another leads, the offset is another, the quorum is overloaded or restarting: begin
     /// again from a loaded state), `INVALID_REQUEST` (no records), `UNKNOWN_SERVER_ERROR` (encoding has failed).
-    pub fn propose(
+    pub(crate) fn propose(
         &self,
         epoch: LeaderEpoch,
         first: Option<Offset>,

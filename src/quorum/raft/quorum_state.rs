@@ -87,7 +87,7 @@ fn read(text: &[u8]) -> Result<Stored, Error> {
 /// The voters that the file's text names: those of the configuration when it was written. Version 1 names none.
 ///
 /// Errors: as [`ElectionState::parse`].
-pub fn voter_ids(text: &[u8]) -> Result<BTreeSet<NodeId>, Error> {
+pub(crate) fn voter_ids(text: &[u8]) -> Result<BTreeSet<NodeId>, Error> {
     let voters = read(text)?.current_voters.unwrap_or_default();
     Ok(voters.into_iter().map(|voter| voter.voter_id).collect())
 }

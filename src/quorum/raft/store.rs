@@ -138,7 +138,7 @@ impl Store {
     }
 
     /// About how many bytes of the log no snapshot covers.
-    pub fn uncovered_bytes(&self) -> u64 {
+    pub(crate) fn uncovered_bytes(&self) -> u64 {
         let covered = self.snapshots.last().map_or(0, |latest| latest.offset);
         let segments = self.log.view().segments();
         let first =
@@ -259,7 +259,7 @@ impl Store {
     }
 
     /// Makes the election state durable.
-    pub fn write_state(&self, state: ElectionState, history: &History) -> Result<(), Error> {
+    pub(crate) fn write_state(&self, state: ElectionState, history: &History) -> Result<(), Error> {
         let path = self.dir.join(quorum_state::FILE);
         let text = state.to_text(history.kraft_version(), history.voters());
         replace(&*self.files, &path, text.as_bytes(), Durability::All)
@@ -273,7 +273,7 @@ impl Store {
 
     /// The sync that makes all of the log durable. After a sync that found no room, the unsynced files are written
     /// again first.
-    pub fn prepare_flush(&mut self) -> Result<Option<FlushTask>, Error> {
+    pub(crate) fn prepare_flush(&mut self) -> Result<Option<FlushTask>, Error> {
         self.log.rewrite_unsynced()?;
         self.log.prepare_flush(self.log.log_end_offset())
     }
@@ -309,7 +309,11 @@ impl Store {
     }
 
     /// Drops the log, to begin anew behind a snapshot.
-    pub fn restart_at(&mut self, snapshot: OffsetAndEpoch, now: Millis) -> Result<(), Error> {
+    pub(crate) fn restart_at(
+        &mut self,
+        snapshot: OffsetAndEpoch,
+        now: Millis,
+    ) -> Result<(), Error> {
         self.log.truncate_fully_and_start_at(snapshot.offset, now)?;
         self.snapshots = snapshot::list(&*self.files, &self.dir)?;
         Ok(())
@@ -365,7 +369,7 @@ impl Store {
     }
 
     /// Takes note of a snapshot that was written into the directory.
-    pub fn add_snapshot(&mut self, id: SnapshotId) {
+    pub(crate) fn add_snapshot(&mut self, id: SnapshotId) {
         if let Err(at) = self.snapshots.binary_search(&id) {
             self.snapshots.insert(at, id);
         }
@@ -421,7 +425,7 @@ impl Store {
     }
 
     /// A file that a snapshot is fetched into, piece by piece.
-    pub fn begin_snapshot(&self, id: SnapshotId) -> Result<Arc<dyn File>, Error> {
+    pub(crate) fn begin_snapshot(&self, id: SnapshotId) -> Result<Arc<dyn File>, Error> {
         // Earlier fetches may have been given up, and the node may run for years.
         for entry in self.files.list(&self.dir)? {
             if entry.name.ends_with(".checkpoint.part") {
@@ -439,7 +443,11 @@ impl Store {
     /// All pieces are there: checks the snapshot, and begins the log anew behind it. Returns the quorum's own records.
     ///
     /// Errors: `Corrupt` if it is not whole, `Io`.
-    pub fn finish_snapshot(&mut self, id: SnapshotId, now: Millis) -> Result<Vec<Control>, Error> {
+    pub(crate) fn finish_snapshot(
+        &mut self,
+        id: SnapshotId,
+        now: Millis,
+    ) -> Result<Vec<Control>, Error> {
         let part = self.part(id);
         let bytes = self.files.read(&part).map_err(Error::io(part.display()))?;
         let contents = snapshot::decode(&bytes, |_| Ok(()))?;

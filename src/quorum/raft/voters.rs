@@ -10,7 +10,7 @@ use crate::error::{ApiError, ErrorCode};
 use crate::types::{NodeId, Uuid};
 
 /// The levels of `kraft.version` that this build supports.
-pub const KRAFT_VERSIONS: (i16, i16) = (0, 1);
+pub(crate) const KRAFT_VERSIONS: (i16, i16) = (0, 1);
 
 /// A replica of the metadata log: a node, and the directory that holds the log. The directory's id is zero if it is not
 /// known: in a configured set of voters, and in requests from before KIP-853.
@@ -136,7 +136,7 @@ impl VoterSet {
 
     /// Whether `voter` has moved or supports other versions than the set says. A `guessed` host is no news where an
     /// operator has configured another one, nor is one that means another machine everywhere, like `localhost`.
-    pub fn is_outdated_by(&self, voter: &Voter, guessed: bool) -> bool {
+    pub(crate) fn is_outdated_by(&self, voter: &Voter, guessed: bool) -> bool {
         let known = self.0.get(&voter.key.id).filter(|_| self.contains(voter.key));
         let Some(known) = known.filter(|_| !voter.endpoints.is_empty()) else { return false };
         let is_given = |at: &Endpoint| !matches!(&*at.host, "" | "0.0.0.0" | "::" | "localhost");
@@ -182,7 +182,7 @@ impl VoterSet {
     /// The reason why these voters cannot be written to the log at that level of `kraft.version`, in Kafka's words.
     ///
     /// Errors: `INVALID_UPDATE_VERSION`.
-    pub fn check_upgrade(&self, level: i16) -> Result<(), ApiError> {
+    pub(crate) fn check_upgrade(&self, level: i16) -> Result<(), ApiError> {
         let refuse = |why| Err(ApiError::new(ErrorCode::InvalidUpdateVersion, why));
         if self.0.values().any(|voter| !voter.supports(level)) {
             return refuse(format!(
@@ -196,7 +196,7 @@ impl VoterSet {
     }
 
     /// Whether `replica` is the only voter, and so a majority by itself.
-    pub fn is_only(&self, replica: ReplicaKey) -> bool {
+    pub(crate) fn is_only(&self, replica: ReplicaKey) -> bool {
         self.len() == 1 && self.contains(replica)
     }
 }

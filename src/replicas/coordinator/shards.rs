@@ -121,7 +121,7 @@ impl<M: Machine> Shards<M> {
     ///
     /// # Errors
     /// As [`Shards::ask`].
-    pub async fn ask_partition(
+    pub(crate) async fn ask_partition(
         &self,
         partition: PartitionId,
         request: M::Request,

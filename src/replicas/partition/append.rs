@@ -90,7 +90,7 @@ impl Append {
     }
 
     /// An append by a coordinator to its own partition.
-    pub fn from_coordinator(records: Bytes, reply: oneshot::Sender<AppendResult>) -> Self {
+    pub(crate) fn from_coordinator(records: Bytes, reply: oneshot::Sender<AppendResult>) -> Self {
         Self { origin: Origin::Coordinator, ..Self::from_client(records, reply) }
     }
 

@@ -91,7 +91,7 @@ impl Replica {
     }
 
     /// Whether this replica has all committed records by the metadata, so that the controller may elect it.
-    pub fn may_be_elected(&self) -> bool {
+    pub(crate) fn may_be_elected(&self) -> bool {
         self.may_be_elected.load(Ordering::Acquire)
     }
 
@@ -119,7 +119,7 @@ impl Replica {
     }
 
     /// Whether the replica has damaged segments that it may write anew now.
-    pub fn is_under_repair(&self) -> bool {
+    pub(crate) fn is_under_repair(&self) -> bool {
         let damage = *self.damage.lock();
         let cure = damage.and_then(|damage| self.cure(&damage));
         !self.may_be_elected() && matches!(cure, Some(Cure::Repair(_)))
@@ -199,7 +199,7 @@ impl Replica {
     /// # Errors
     /// `KAFKA_STORAGE_ERROR` while the replica is about to leave the in-sync set for that. It must not fetch then: the
     /// leader would bring it back at once.
-    pub fn take_damage(&self) -> Result<Option<Cure>, ErrorCode> {
+    pub(crate) fn take_damage(&self) -> Result<Option<Cure>, ErrorCode> {
         let mut damage = self.damage.lock();
         let Some(known) = &mut *damage else { return Ok(None) };
         let Some(cure) = self.cure(known) else {

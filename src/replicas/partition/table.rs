@@ -127,7 +127,7 @@ impl PartitionTable {
     }
 
     /// How often logs have failed. After each failure, a follower's log may lack records that its leader counts on.
-    pub fn log_failures(&self) -> u64 {
+    pub(crate) fn log_failures(&self) -> u64 {
         self.log_failures.load(Ordering::SeqCst)
     }
 

@@ -117,7 +117,7 @@ pub fn lead_with_follower(replica: &Replica, leader_epoch: LeaderEpoch) {
 }
 
 /// The follower has all records below `log_end`.
-pub fn follower_has(replica: &Replica, log_end: Offset) {
+pub(crate) fn follower_has(replica: &Replica, log_end: Offset) {
     let progress = Progress {
         follower: 2,
         broker_epoch: -1,

@@ -187,7 +187,7 @@ fn adopt_start(log: &mut Log, start: Offset) -> Result<(), Error> {
 
 /// The offset at which a log that ends at `end` is cut, so that it agrees with a leader in which `diverging` is the end
 /// of the largest epoch that is not above the follower's last (KIP-279, KIP-595).
-pub fn truncation(epochs: &Epochs, end: Offset, diverging: EpochEnd) -> Offset {
+pub(crate) fn truncation(epochs: &Epochs, end: Offset, diverging: EpochEnd) -> Offset {
     let offset = match epochs.end_offset_for(diverging.epoch, end) {
         // Both logs have the epoch: they agree up to the end of the shorter one.
         Some((epoch, own)) if epoch == diverging.epoch => own.min(diverging.end),
@@ -216,7 +216,7 @@ fn cut(log: &mut Log, offset: Offset, now: Millis) -> Result<(), Error> {
 
 /// Cuts off the last segment, after a truncation has met a damaged batch. The leader sends the whole segment again, or
 /// asks for the next truncation.
-pub fn cut_last_segment(log: &mut Log, now: Millis) -> Result<Position, Error> {
+pub(crate) fn cut_last_segment(log: &mut Log, now: Millis) -> Result<Position, Error> {
     let (end, segments) = (log.log_end_offset(), log.view().segments());
     let bases = segments.iter().rev().map(|segment| segment.base_offset());
     for offset in bases.filter(|base| *base < end) {

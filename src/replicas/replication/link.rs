@@ -82,7 +82,7 @@ impl Link {
     }
 
     /// Goes to `host:port`, unless it is there already.
-    pub fn turn_to(&mut self, address: &str, machine: &mut Machine) {
+    pub(crate) fn turn_to(&mut self, address: &str, machine: &mut Machine) {
         if self.address != address {
             address.clone_into(&mut self.address);
             self.failures = 0;
@@ -114,7 +114,7 @@ impl Link {
     }
 
     /// Begins the next step, if there is one and none is under way.
-    pub fn proceed(&mut self, machine: &mut Machine, now: Millis) {
+    pub(crate) fn proceed(&mut self, machine: &mut Machine, now: Millis) {
         if self.overtaken_at(machine).is_some_and(|deadline| deadline <= now) {
             self.disconnect(machine);
         }
@@ -198,7 +198,7 @@ impl Link {
     }
 
     /// Handles the end of a step. True if the leader has answered a request.
-    pub fn stepped(&mut self, step: Step, machine: &mut Machine, now: Millis) -> bool {
+    pub(crate) fn stepped(&mut self, step: Step, machine: &mut Machine, now: Millis) -> bool {
         (self.stepping, self.asked_at) = (None, None);
         match step {
             Step::Rested => {}

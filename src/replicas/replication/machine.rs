@@ -195,7 +195,7 @@ impl Machine {
 
     /// Has all logs report their positions again, because some may have failed. Otherwise a leader without new records
     /// would still count a replica as in sync whose log is gone.
-    pub fn locate_all(&mut self, now: Millis) {
+    pub(crate) fn locate_all(&mut self, now: Millis) {
         let mut ready = Vec::new();
         for (id, partition) in &mut self.partitions {
             partition.locates_next = partition.is_busy();
@@ -205,12 +205,12 @@ impl Machine {
     }
 
     /// The jobs since the last call.
-    pub fn take_jobs(&mut self) -> Vec<Job> {
+    pub(crate) fn take_jobs(&mut self) -> Vec<Job> {
         std::mem::take(&mut self.jobs)
     }
 
     /// The partitions whose range the leader must be asked for, with their topics and leader epochs.
-    pub fn take_astray(&mut self) -> Vec<(TopicIdPartition, Followed)> {
+    pub(crate) fn take_astray(&mut self) -> Vec<(TopicIdPartition, Followed)> {
         let astray = std::mem::take(&mut self.astray).into_iter();
         astray.filter_map(|id| Some((id, self.partitions.get(&id)?.followed.clone()))).collect()
     }
@@ -221,7 +221,7 @@ impl Machine {
     }
 
     /// The time from which on the next request does not wait for busy partitions.
-    pub fn grace_end(&self) -> Option<Millis> {
+    pub(crate) fn grace_end(&self) -> Option<Millis> {
         let waits = self.busy + self.writing > 0 && self.ready > 0;
         (waits && self.writing <= WRITING_MAX).then_some(self.busy_since + GRACE_MS)
     }
@@ -244,13 +244,13 @@ impl Machine {
     }
 
     /// Whether a new partition is ready, and the request under way does not include it.
-    pub fn has_new(&self) -> bool {
+    pub(crate) fn has_new(&self) -> bool {
         let mut changed = self.changed.iter().filter_map(|id| self.partitions.get(id));
         changed.any(|partition| partition.is_new && partition.phase == Phase::Ready)
     }
 
     /// Whether there is something to fetch, and no reason to wait for more.
-    pub fn may_fetch(&self, now: Millis) -> bool {
+    pub(crate) fn may_fetch(&self, now: Millis) -> bool {
         let grace_end = self.grace_end();
         self.ready > 0 && (self.busy + self.writing == 0 || grace_end.is_some_and(|end| end <= now))
     }
@@ -390,7 +390,7 @@ impl Machine {
     }
 
     /// The leader has told its range for a partition that was out of it.
-    pub fn ranged(
+    pub(crate) fn ranged(
         &mut self,
         id: TopicIdPartition,
         leader_epoch: LeaderEpoch,

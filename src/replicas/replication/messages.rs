@@ -15,7 +15,7 @@ use crate::wire::messages::list_offsets::{
 };
 
 /// The newest version of Fetch that concerns partitions. Version 18 is for the metadata quorum.
-pub const FETCH_VERSION_MAX: i16 = 17;
+pub(crate) const FETCH_VERSION_MAX: i16 = 17;
 
 /// The timestamp that stands for the end of a log.
 pub const LATEST: i64 = -1;

@@ -39,7 +39,7 @@ impl Position {
     ///
     /// Retention may empty a log before the leader's. But then its last epoch is known, and it must keep its end: the
     /// replica may be in sync.
-    pub fn is_apart(&self, leader: &LeaderOffsets) -> bool {
+    pub(crate) fn is_apart(&self, leader: &LeaderOffsets) -> bool {
         let is_empty = self.start == self.end && self.epoch == NONE;
         is_empty && (0..self.start).contains(&leader.start)
     }
@@ -100,7 +100,7 @@ pub enum Task {
 
 impl Task {
     /// Whether the task removes records at the log's end.
-    pub const fn truncates(&self) -> bool {
+    pub(crate) const fn truncates(&self) -> bool {
         match self {
             Self::Locate => false,
             Self::Append { after, .. } => after.is_doubtful,

@@ -82,7 +82,7 @@ impl Authentication {
     }
 
     /// The peer has to log in.
-    pub fn by_login(security: Arc<ArcSwap<ListenerSecurity>>) -> Self {
+    pub(crate) fn by_login(security: Arc<ArcSwap<ListenerSecurity>>) -> Self {
         Self {
             principal: OnceLock::new(),
             open_ms: AtomicU64::new(0),
@@ -99,7 +99,7 @@ impl Authentication {
     }
 
     /// The longest request while the peer is not known; none afterwards.
-    pub fn frame_bytes_max(&self) -> Option<usize> {
+    pub(crate) fn frame_bytes_max(&self) -> Option<usize> {
         if self.open_ms.load(Ordering::Acquire) > 0 {
             return None;
         }

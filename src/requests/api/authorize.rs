@@ -11,7 +11,7 @@ use crate::security::authorizer::{Action, Authorizer, Rule, Subject};
 use crate::security::vocabulary::{CLUSTER_NAME, OnOneLine, Operation, ResourceType, bits};
 
 /// The log target of decisions, named like Kafka's logger: denials at info, grants at debug, probes at trace.
-pub const AUDIT: &str = "kafka.authorizer.logger";
+pub(crate) const AUDIT: &str = "kafka.authorizer.logger";
 
 impl Call {
     fn subject(&self) -> Subject<'_> {
@@ -175,7 +175,7 @@ pub fn authorizer(config: &crate::config::Config) -> Option<Authorizer> {
 }
 
 /// An address in Java's notation, which ACLs use: IPv6 has eight parts, without `::`.
-pub fn host_of(address: IpAddr) -> String {
+pub(crate) fn host_of(address: IpAddr) -> String {
     match address.to_canonical() {
         IpAddr::V4(address) => address.to_string(),
         IpAddr::V6(address) => {

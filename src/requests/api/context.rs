@@ -105,7 +105,7 @@ pub struct Mute {
 
 impl Mute {
     /// Whether the connection is muted. True until [`Mute::lift`].
-    pub fn is_on(&self) -> bool {
+    pub(crate) fn is_on(&self) -> bool {
         // No look at the clock: the connection is woken at the end, and calls `lift`.
         self.on.load(Ordering::Acquire)
     }
@@ -124,7 +124,7 @@ impl Mute {
     }
 
     /// Ends the mute if its time is over.
-    pub fn lift(&self, now: Instant) {
+    pub(crate) fn lift(&self, now: Instant) {
         if self.is_on() && self.until.lock().is_none_or(|until| now >= until) {
             self.on.store(false, Ordering::Release);
             *self.until.lock() = None;
@@ -139,7 +139,7 @@ impl Session {
     }
 
     /// Whether it came through a controller's listener.
-    pub fn is_controllers(&self) -> bool {
+    pub(crate) fn is_controllers(&self) -> bool {
         self.kind == ListenerKind::Controller
     }
 
@@ -320,7 +320,7 @@ impl Context {
 
     /// The node that clients are told is the controller. Any broker will do, because all forward requests to the
     /// controller.
-    pub fn some_controller(&self) -> NodeId {
+    pub(crate) fn some_controller(&self) -> NodeId {
         let image = self.image.load();
         if image.cluster.is_alive(self.node_id) {
             return self.node_id;

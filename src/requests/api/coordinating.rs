@@ -18,7 +18,11 @@ const ANSWER_MAX: Duration = Duration::from_secs(3);
 impl Context {
     /// Whether this node still leads a partition of a coordinators' topic. False also if that cannot be found out.
     /// `partition` is none while the topic does not exist.
-    pub async fn still_coordinates(&self, topic: &str, partition: Option<PartitionId>) -> bool {
+    pub(crate) async fn still_coordinates(
+        &self,
+        topic: &str,
+        partition: Option<PartitionId>,
+    ) -> bool {
         let topic_id = self.image().topics.id(topic);
         let Some((topic_id, partition)) = topic_id.zip(partition) else { return false };
         let id = TopicIdPartition { topic_id, partition };

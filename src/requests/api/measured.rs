@@ -77,7 +77,7 @@ impl Measured {
     }
 
     /// Notes since when the request could have been started.
-    pub fn set_ready_since(&mut self, since: Instant) {
+    pub(crate) fn set_ready_since(&mut self, since: Instant) {
         self.queued_us = us(self.began.saturating_duration_since(since));
     }
 

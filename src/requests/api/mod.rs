@@ -133,13 +133,13 @@ const ARRAYS_BYTES_MAX: usize = 64 << 20;
 ///
 /// Only Produce may. Its effects are ordered by the partitions' inboxes, not by the answers, and a producer with five
 /// requests in flight would otherwise wait for one disk write after the other.
-pub fn is_pipelined(frame: &[u8]) -> bool {
+pub(crate) fn is_pipelined(frame: &[u8]) -> bool {
     frame.starts_with(&(ApiKey::Produce as i16).to_be_bytes())
 }
 
 /// Whether the request may wait for long: for records, or for other members of a group. Its frame is then released
 /// while it waits, and the handler keeps copies of the parts it needs.
-pub fn is_long_poll(session: &Session, frame: &[u8]) -> bool {
+pub(crate) fn is_long_poll(session: &Session, frame: &[u8]) -> bool {
     const LONG: [ApiKey; 4] =
         [ApiKey::Fetch, ApiKey::JoinGroup, ApiKey::SyncGroup, ApiKey::ShareFetch];
     session.kind == ListenerKind::Broker

@@ -117,7 +117,7 @@ impl Audit {
     }
 
     /// How many events were dropped.
-    pub fn dropped(&self) -> u64 {
+    pub(crate) fn dropped(&self) -> u64 {
         self.dropped.load(Ordering::Relaxed)
     }
 

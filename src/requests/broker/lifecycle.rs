@@ -138,7 +138,7 @@ pub struct Settings {
 impl Settings {
     /// The time limit of a heartbeat's response. The controller has counted the heartbeat long before it responds, and
     /// the next heartbeat still falls within the session (KAFKA-14392).
-    pub const fn heartbeat_timeout_ms(&self) -> Millis {
+    pub(crate) const fn heartbeat_timeout_ms(&self) -> Millis {
         self.session_timeout_ms / 2
     }
 }

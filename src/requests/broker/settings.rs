@@ -16,7 +16,7 @@ use crate::metadata::configs::{ConfigsImage, ResourceType};
 pub type Reconfigured = Arc<dyn Fn(&Config) + Send + Sync>;
 
 /// `config` with the dynamic settings of `configs`; none if nothing changes.
-pub fn with_dynamic_settings(config: &Config, configs: &ConfigsImage) -> Option<Config> {
+pub(crate) fn with_dynamic_settings(config: &Config, configs: &ConfigsImage) -> Option<Config> {
     let of = |name: &str| configs.get(ResourceType::BROKER, name).map(|settings| &**settings);
     let overlay = Overlay::new(of(""), of(&config.node_id().to_string()));
     (*config.overlay_given() != overlay).then(|| config.with_overlay(overlay))

@@ -66,7 +66,7 @@ pub(super) fn settings(
 }
 
 /// The settings that the variables of a container add to those of its file or replace there, and warnings about them.
-pub fn settings_in_container(
+pub(crate) fn settings_in_container(
     variables: &BTreeMap<String, String>,
     file: &BTreeMap<String, String>,
 ) -> (BTreeMap<String, String>, Vec<String>) {

@@ -48,7 +48,8 @@ mod source;
 mod testing;
 mod value;
 
-pub use environment::{JAAS_FILE, settings_in_container};
+pub use environment::JAAS_FILE;
+pub(crate) use environment::settings_in_container;
 pub use java_switches::java_switch;
 pub use listener::{Listener, SecurityProtocol, Voter};
 pub use log_config::{

@@ -211,7 +211,7 @@ impl Config {
     }
 
     /// This configuration with other dynamic settings, or why they do not go together.
-    pub fn try_with_overlay(&self, overlay: Overlay) -> Result<Self, String> {
+    pub(crate) fn try_with_overlay(&self, overlay: Overlay) -> Result<Self, String> {
         Self::build(self.originals.clone(), overlay)
     }
 
@@ -433,7 +433,7 @@ impl Config {
     }
 
     /// How long to keep records: the finest of `log.retention.{ms,minutes,hours}`; -1 for ever.
-    pub fn log_retention_ms(&self) -> i64 {
+    pub(crate) fn log_retention_ms(&self) -> i64 {
         let coarser = || self.log_retention_minutes().map(|minutes| i64::from(minutes) * 60_000);
         let hours = || i64::from(self.log_retention_hours()) * 3_600_000;
         self.log_retention_ms_value().or_else(coarser).unwrap_or_else(hours).max(-1)

@@ -73,7 +73,7 @@ impl Exposition {
     }
 
     /// All pieces together.
-    pub fn into_text(mut self) -> String {
+    pub(crate) fn into_text(mut self) -> String {
         let (mut text, mut piece) = (String::new(), String::new());
         loop {
             piece.clear();

@@ -39,7 +39,7 @@ pub const fn is_encrypted(header: &BatchHeader) -> bool {
 }
 
 /// The number of the data key of an encrypted batch, given at least its first 65 bytes.
-pub fn key_id(bytes: &[u8]) -> Option<u32> {
+pub(crate) fn key_id(bytes: &[u8]) -> Option<u32> {
     Some(u32::from_be_bytes(bytes.get(BatchHeader::SIZE..NONCE_AT)?.try_into().ok()?))
 }
 
@@ -71,7 +71,7 @@ fn authenticated(readable: &[u8]) -> Vec<u8> {
 impl DataKey {
     /// Appends the stored form of a batch to `out`, given its header and its packed records, and returns the stored
     /// header.
-    pub fn encrypt(
+    pub(crate) fn encrypt(
         &self,
         plain: &BatchHeader,
         records: &[u8],

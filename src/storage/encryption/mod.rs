@@ -29,10 +29,12 @@ mod key_file;
 // The source of master keys.
 mod provider;
 
-pub use batch::{Nonces, OVERHEAD, control_batch, is_encrypted, key_id};
+pub(crate) use batch::key_id;
+pub use batch::{Nonces, OVERHEAD, control_batch, is_encrypted};
 pub use data_key::DataKey;
 pub use key_file::KeyFile;
-pub use provider::{KEY_BYTES, KeyProvider, MasterKeys};
+pub(crate) use provider::KEY_BYTES;
+pub use provider::{KeyProvider, MasterKeys};
 
 #[cfg(test)]
 mod tests;

@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 /// The size of every key in bytes.
-pub const KEY_BYTES: usize = 32;
+pub(crate) const KEY_BYTES: usize = 32;
 
 /// Wraps data keys with master keys, which never leave it. Errors are texts for the operator, without secrets.
 ///
@@ -70,7 +70,7 @@ impl MasterKeys {
     }
 
     /// Wraps a data key with another master key.
-    pub fn rewrap(
+    pub(crate) fn rewrap(
         &self,
         (from, to): (&str, &str),
         context: &str,

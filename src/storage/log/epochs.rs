@@ -84,7 +84,7 @@ impl Epochs {
     }
 
     /// Removes epochs that begin at `end_offset` or later. Says whether anything changed.
-    pub fn truncate_from_end(&mut self, end_offset: Offset) -> bool {
+    pub(crate) fn truncate_from_end(&mut self, end_offset: Offset) -> bool {
         let kept = self.entries.partition_point(|entry| entry.start_offset < end_offset);
         let changed = kept < self.entries.len();
         self.entries.truncate(kept);
@@ -93,7 +93,7 @@ impl Epochs {
 
     /// Lets the log begin at `start_offset`: older epochs are removed, and the epoch of that offset begins there. Says
     /// whether anything changed.
-    pub fn truncate_from_start(&mut self, start_offset: Offset) -> bool {
+    pub(crate) fn truncate_from_start(&mut self, start_offset: Offset) -> bool {
         let behind = self.entries.partition_point(|entry| entry.start_offset <= start_offset);
         let Some(reigning) = behind.checked_sub(1) else { return false };
         let changed = reigning > 0 || self.entries[reigning].start_offset != start_offset;
@@ -178,7 +178,7 @@ pub fn write(files: &dyn Files, dir: &Path, epochs: &Epochs) -> Result<(), Error
 }
 
 /// The same for a new directory that has no readers yet.
-pub fn write_new(files: &dyn Files, dir: &Path, epochs: &Epochs) -> Result<(), Error> {
+pub(crate) fn write_new(files: &dyn Files, dir: &Path, epochs: &Epochs) -> Result<(), Error> {
     let path = dir.join(LEADER_EPOCHS);
     files::write_new(files, &path, encode(epochs).as_bytes(), Durability::None)
         .map_err(Error::io(path.display()))

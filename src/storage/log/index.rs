@@ -133,7 +133,7 @@ impl<E: IndexEntry> Index<E> {
     }
 
     /// An index whose file is read when it is needed.
-    pub fn resting() -> Self {
+    pub(crate) fn resting() -> Self {
         Self(RwLock::new(State {
             stored: None,
             loaded: false,
@@ -165,7 +165,7 @@ impl<E: IndexEntry> Index<E> {
     }
 
     /// The last entry of the file, without reading the others. Like any entry, it may be wrong.
-    pub fn peek_last(&self, files: &dyn Files, path: &Path) -> io::Result<Option<E>> {
+    pub(crate) fn peek_last(&self, files: &dyn Files, path: &Path) -> io::Result<Option<E>> {
         if self.len().is_none()
             && let Ok(file) = files.open(path)
             && let Some(last) = (file.len()? / E::SIZE as u64).checked_sub(1)
@@ -228,7 +228,7 @@ impl<E: IndexEntry> Index<E> {
     }
 
     /// Whether the file was changed since the index was opened, and so may not be synced.
-    pub fn is_written(&self) -> bool {
+    pub(crate) fn is_written(&self) -> bool {
         self.0.read().written
     }
 
@@ -260,7 +260,7 @@ impl<E: IndexEntry> Index<E> {
     }
 
     /// Keeps the leading entries for which `keep` is true.
-    pub fn keep_while(
+    pub(crate) fn keep_while(
         &self,
         files: &dyn Files,
         path: &Path,
@@ -355,17 +355,17 @@ impl<E: IndexEntry> State<E> {
 }
 
 /// The entry of the last batch that ends at `offset` or before.
-pub fn floor_offset(entries: &[OffsetEntry], offset: u32) -> Option<OffsetEntry> {
+pub(crate) fn floor_offset(entries: &[OffsetEntry], offset: u32) -> Option<OffsetEntry> {
     entries.partition_point(|entry| entry.offset <= offset).checked_sub(1).map(|at| entries[at])
 }
 
 /// The entry of the last batch that begins at `position` or before.
-pub fn floor_position(entries: &[OffsetEntry], position: u32) -> Option<OffsetEntry> {
+pub(crate) fn floor_position(entries: &[OffsetEntry], position: u32) -> Option<OffsetEntry> {
     entries.partition_point(|entry| entry.position <= position).checked_sub(1).map(|at| entries[at])
 }
 
 /// The last entry that is not newer than `timestamp`.
-pub fn floor_timestamp(entries: &[TimeEntry], timestamp: Millis) -> Option<TimeEntry> {
+pub(crate) fn floor_timestamp(entries: &[TimeEntry], timestamp: Millis) -> Option<TimeEntry> {
     entries
         .partition_point(|entry| entry.timestamp <= timestamp)
         .checked_sub(1)

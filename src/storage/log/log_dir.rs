@@ -51,7 +51,7 @@ impl LogDir {
     }
 
     /// Whether the last stop was clean.
-    pub const fn had_clean_shutdown(&self) -> bool {
+    pub(crate) const fn had_clean_shutdown(&self) -> bool {
         self.clean_shutdown
     }
 

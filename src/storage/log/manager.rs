@@ -192,7 +192,7 @@ impl LogManager {
     }
 
     /// The path of a partition in a log directory, whether it exists or not.
-    pub fn partition_path(&self, log_dir: usize, at: &TopicPartition) -> Option<PathBuf> {
+    pub(crate) fn partition_path(&self, log_dir: usize, at: &TopicPartition) -> Option<PathBuf> {
         Some(self.dirs.get(log_dir)?.path.join(names::partition(at)))
     }
 

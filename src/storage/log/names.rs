@@ -9,26 +9,26 @@ use crate::types::{Offset, TopicPartition, Uuid};
 /// Records.
 pub const LOG: &str = ".log";
 /// Offsets to positions.
-pub const INDEX: &str = ".index";
+pub(crate) const INDEX: &str = ".index";
 /// Timestamps to offsets.
-pub const TIME_INDEX: &str = ".timeindex";
+pub(crate) const TIME_INDEX: &str = ".timeindex";
 /// Aborted transactions.
-pub const TXN_INDEX: &str = ".txnindex";
+pub(crate) const TXN_INDEX: &str = ".txnindex";
 /// The producers' state at an offset.
 pub const SNAPSHOT: &str = ".snapshot";
 /// A file that is removed after a while.
 pub const DELETED: &str = ".deleted";
 /// Unfinished output of the cleaner.
-pub const CLEANED: &str = ".cleaned";
+pub(crate) const CLEANED: &str = ".cleaned";
 /// Finished output of the cleaner, which is about to replace the old segments.
-pub const SWAP: &str = ".swap";
+pub(crate) const SWAP: &str = ".swap";
 /// The leader epochs of a partition.
 pub const LEADER_EPOCHS: &str = "leader-epoch-checkpoint";
 /// The topic id of a partition.
 pub const PARTITION_METADATA: &str = "partition.metadata";
 
 /// The data keys of a partition's encrypted segments.
-pub const ENCRYPTION_KEYS: &str = "encryption-keys";
+pub(crate) const ENCRYPTION_KEYS: &str = "encryption-keys";
 
 /// The suffixes of a segment's files, which are all named for its first offset.
 pub const SEGMENT_SUFFIXES: [&str; 4] = [LOG, INDEX, TIME_INDEX, TXN_INDEX];
@@ -49,7 +49,7 @@ pub fn offset(name: &str, suffix: &str) -> Option<Offset> {
 }
 
 /// The offset at the beginning of a file's name, whatever the suffix.
-pub fn leading_offset(name: &str) -> Option<Offset> {
+pub(crate) fn leading_offset(name: &str) -> Option<Offset> {
     name.split_once('.').and_then(|(digits, _)| digits.parse().ok())
 }
 

@@ -67,7 +67,7 @@ impl Log {
     }
 
     /// Opens a log for an existing view, which may have readers.
-    pub fn open_for(
+    pub(crate) fn open_for(
         view: Arc<PartitionView>,
         files: Arc<dyn Files>,
         dir: &Path,

@@ -46,7 +46,7 @@ pub fn write(files: &dyn Files, dir: &Path, id: TopicId) -> Result<(), Error> {
 }
 
 /// The same for a new directory that has no readers yet.
-pub fn write_new(files: &dyn Files, dir: &Path, id: TopicId) -> Result<(), Error> {
+pub(crate) fn write_new(files: &dyn Files, dir: &Path, id: TopicId) -> Result<(), Error> {
     let path = dir.join(PARTITION_METADATA);
     files::write_new(files, &path, encode(id).as_bytes(), Durability::Content)
         .map_err(Error::io(path.display()))

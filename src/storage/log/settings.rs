@@ -96,7 +96,7 @@ impl LogSettings {
 
     /// `segment.ms`, or less: records that must be compacted by a certain time may not stay in the active segment until
     /// then.
-    pub fn max_segment_ms(&self) -> Millis {
+    pub(crate) fn max_segment_ms(&self) -> Millis {
         match self.compact && self.max_compaction_lag_ms > 0 {
             true => self.segment_ms.min(self.max_compaction_lag_ms),
             false => self.segment_ms,

@@ -259,7 +259,7 @@ impl Log {
     }
 
     /// Writes the topic id into the directory. Error: `INCONSISTENT_TOPIC_ID` if the directory has another one.
-    pub fn assign_topic_id(&mut self, id: TopicId) -> Result<(), Error> {
+    pub(crate) fn assign_topic_id(&mut self, id: TopicId) -> Result<(), Error> {
         match self.topic_id()? {
             Some(known) if known == id => Ok(()),
             Some(known) => {

@@ -52,7 +52,7 @@ pub struct Writer {
 
 impl Reader {
     /// Ready when there are bytes to read, or the stream has ended.
-    pub fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    pub(crate) fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
             let at = {
                 let mut state = self.host.network.0.lock();

@@ -162,7 +162,7 @@ impl Reader {
     }
 
     /// Reads a tagged field of `size` bytes into `tags` without decoding it.
-    pub fn unknown_tag(
+    pub(crate) fn unknown_tag(
         &mut self,
         tag: u32,
         size: usize,

@@ -64,7 +64,7 @@ impl Writer {
 
     /// Notes an error code of the message being written; 0 is none.
     #[inline]
-    pub fn note_error(&mut self, code: i16) {
+    pub(crate) fn note_error(&mut self, code: i16) {
         if code == 0 {
             return;
         }
@@ -192,6 +192,6 @@ impl From<BytesMut> for Writer {
 }
 
 /// The size of an unsigned varint in bytes.
-pub fn uvarint_size(value: u32) -> usize {
+pub(crate) fn uvarint_size(value: u32) -> usize {
     (38 - (value | 1).leading_zeros() as usize) / 7
 }

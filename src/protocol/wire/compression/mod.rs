@@ -206,7 +206,7 @@ impl<'a> Decompressor<'a> {
     }
 
     /// Whether the limit was reached.
-    pub fn is_spent(&self) -> bool {
+    pub(crate) fn is_spent(&self) -> bool {
         self.left == 0
     }
 }

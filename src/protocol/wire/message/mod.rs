@@ -29,7 +29,7 @@ use super::api_key::ApiKey;
 use super::codec::{DecodeError, EncodeError, Reader, Wire, Writer};
 
 /// The first flexible version of a message that has none.
-pub const NEVER_FLEXIBLE: i16 = i16::MAX;
+pub(crate) const NEVER_FLEXIBLE: i16 = i16::MAX;
 
 /// A request, a response, a header or a stored record, in all its versions.
 pub trait Message: Wire + Default + Clone + PartialEq + Debug {

@@ -240,7 +240,7 @@ impl BatchHeader {
     }
 
     /// Sets the codec in the attributes.
-    pub const fn set_codec(&mut self, codec: Codec) {
+    pub(crate) const fn set_codec(&mut self, codec: Codec) {
         self.attributes = self.attributes & !CODEC_MASK | codec as i16;
     }
 
@@ -263,7 +263,7 @@ impl BatchHeader {
     }
 
     /// Sets or clears the flag that turns the base timestamp into a delete horizon.
-    pub const fn set_has_delete_horizon(&mut self, on: bool) {
+    pub(crate) const fn set_has_delete_horizon(&mut self, on: bool) {
         self.set_flag(DELETE_HORIZON, on);
     }
 
@@ -277,7 +277,7 @@ impl BatchHeader {
 }
 
 /// The sequence `by` after `sequence`: 2^31 − 1 is followed by 0.
-pub const fn increment_sequence(sequence: i32, by: i32) -> i32 {
+pub(crate) const fn increment_sequence(sequence: i32, by: i32) -> i32 {
     ((sequence as i64 + by as i64) & i32::MAX as i64) as i32
 }
 

@@ -36,10 +36,11 @@ pub use batch::{Batch, Batches, Payload, split};
 pub use builder::{BatchBuilder, empty_batch};
 pub use control::{ControlType, EndTxnMarker};
 pub use error::RecordsError;
+pub(crate) use header::increment_sequence;
 pub use header::{
     BatchHeader, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, NO_SEQUENCE, NO_TIMESTAMP, TimestampType,
 };
-pub use header::{checksum, checksum_of, decrement_sequence, increment_sequence};
+pub use header::{checksum, checksum_of, decrement_sequence};
 pub use inspect::RecordError;
 pub use mutate::BatchMut;
 pub use record::{Headers, PartialRecord, Record, RecordHeader, Records};
@@ -47,4 +48,4 @@ pub use stream::RecordStream;
 pub use validate::{
     Depth, Fault, Options, Origin, Rejected, Target, Validated, check, check_request,
 };
-pub use varint::{write_varint, write_varlong};
+pub(crate) use varint::{write_varint, write_varlong};

@@ -24,19 +24,19 @@ impl<'a> BatchMut<'a> {
     }
 
     /// Sets the offset. The CRC does not cover it.
-    pub fn set_base_offset(&mut self, offset: Offset) {
+    pub(crate) fn set_base_offset(&mut self, offset: Offset) {
         self.header.base_offset = offset;
         self.bytes[..8].copy_from_slice(&offset.to_be_bytes());
     }
 
     /// Sets the epoch of the leader that appends the batch. The CRC does not cover it.
-    pub fn set_partition_leader_epoch(&mut self, epoch: LeaderEpoch) {
+    pub(crate) fn set_partition_leader_epoch(&mut self, epoch: LeaderEpoch) {
         self.header.partition_leader_epoch = epoch;
         self.bytes[BatchHeader::EPOCH_AT..][..4].copy_from_slice(&epoch.to_be_bytes());
     }
 
     /// Sets the latest timestamp and its type, and computes the CRC again if they changed.
-    pub fn set_max_timestamp(&mut self, kind: TimestampType, timestamp: Millis) {
+    pub(crate) fn set_max_timestamp(&mut self, kind: TimestampType, timestamp: Millis) {
         if self.header.timestamp_type() == kind && self.header.max_timestamp == timestamp {
             return;
         }

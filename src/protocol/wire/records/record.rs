@@ -252,7 +252,7 @@ pub(super) fn size_error(error: VarintError) -> RecordsError {
 
 impl<'a> Record<'a> {
     /// The record without its key, value and headers.
-    pub fn partial(&self) -> PartialRecord {
+    pub(crate) fn partial(&self) -> PartialRecord {
         let size = |field: Option<&[u8]>| {
             field.map_or(-1, |bytes| i32::try_from(bytes.len()).unwrap_or(i32::MAX))
         };

@@ -45,12 +45,12 @@ fn read_raw(bytes: &[u8], length_max: usize) -> Result<(u64, usize), VarintError
 }
 
 /// Appends `value`, in 1 to 5 bytes.
-pub fn write_varint(out: &mut Vec<u8>, value: i32) {
+pub(crate) fn write_varint(out: &mut Vec<u8>, value: i32) {
     write_raw(out, u64::from((value << 1 ^ value >> 31) as u32));
 }
 
 /// Appends `value`, in 1 to 10 bytes.
-pub fn write_varlong(out: &mut Vec<u8>, value: i64) {
+pub(crate) fn write_varlong(out: &mut Vec<u8>, value: i64) {
     write_raw(out, (value << 1 ^ value >> 63) as u64);
 }
 

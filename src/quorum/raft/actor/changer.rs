@@ -58,7 +58,7 @@ impl Quorum {
 
     /// Writes the voters that are due, or with `upgrade` those of the configuration, as [`Self::propose`] writes
     /// metadata. They take up [`voters_len`](crate::raft::control::voters_len) offsets.
-    pub fn write_voters(
+    pub(crate) fn write_voters(
         &self,
         epoch: LeaderEpoch,
         first: Option<Offset>,
@@ -77,7 +77,7 @@ impl Quorum {
     /// Whether the voters of the configuration can move into the log, with `level` of `kraft.version`.
     ///
     /// Errors: `INVALID_UPDATE_VERSION` while this leader does not know the directories and versions of all of them.
-    pub fn check_upgrade(&self, level: i16) -> Result<(), ApiError> {
+    pub(crate) fn check_upgrade(&self, level: i16) -> Result<(), ApiError> {
         let known = self.0.known_voters.load_full();
         known.unwrap_or_else(|| self.voters()).check_upgrade(level)
     }

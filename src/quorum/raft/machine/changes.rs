@@ -272,7 +272,7 @@ impl Machine {
 
     /// The wishes of a leader to the active controller: the number of the change that is to be written, and whether
     /// this node should give up leadership.
-    pub fn wishes(&self) -> (Option<u64>, bool) {
+    pub(crate) fn wishes(&self) -> (Option<u64>, bool) {
         let Role::Leader(leader) = &self.role else { return (None, false) };
         let due = leader.change.as_ref().filter(|change| matches!(change.stage, Stage::Due(_)));
         (due.map(|change| change.id), leader.leaves_at.is_some())

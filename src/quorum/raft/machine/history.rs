@@ -14,7 +14,7 @@ use crate::raft::voters::VoterSet;
 use crate::types::Offset;
 
 /// The place of voters that are so far only in the snapshot of formatting.
-pub const FORMATTED: Offset = -1;
+pub(crate) const FORMATTED: Offset = -1;
 
 /// The voters by offset.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -38,7 +38,7 @@ fn forget<T>(entries: &mut Vec<(Offset, T)>, end: Offset) {
 
 impl History {
     /// Sets the voters that the configuration names.
-    pub fn with_fixed(self, fixed: VoterSet) -> Self {
+    pub(crate) fn with_fixed(self, fixed: VoterSet) -> Self {
         Self { fixed: Arc::new(fixed), ..self }
     }
 
@@ -54,12 +54,12 @@ impl History {
     }
 
     /// The offset of the record that names the voters in effect; none for those of the configuration.
-    pub fn voters_at(&self) -> Option<Offset> {
+    pub(crate) fn voters_at(&self) -> Option<Offset> {
         self.sets.last().filter(|_| self.kraft_version() > 0).map(|(offset, _)| *offset)
     }
 
     /// The voters before the last change.
-    pub fn earlier_voters(&self) -> Option<&VoterSet> {
+    pub(crate) fn earlier_voters(&self) -> Option<&VoterSet> {
         let at = self.sets.len().checked_sub(2)?;
         self.sets.get(at).map(|(_, voters)| &**voters)
     }
@@ -87,13 +87,13 @@ impl History {
     }
 
     /// Nobody will ask for voters before `end` any more.
-    pub fn forget_before(&mut self, end: Offset) {
+    pub(crate) fn forget_before(&mut self, end: Offset) {
         forget(&mut self.versions, end);
         forget(&mut self.sets, end);
     }
 
     /// The log begins anew behind a snapshot that ends at `end` and holds `control`.
-    pub fn restart_at(&mut self, end: Offset, control: &[Control]) {
+    pub(crate) fn restart_at(&mut self, end: Offset, control: &[Control]) {
         self.versions.clear();
         self.sets.clear();
         control.iter().for_each(|control| self.add(end - 1, control));

@@ -68,7 +68,7 @@ pub struct Described {
 
 impl Described {
     /// The same with the times of a clock that is so far ahead of the leader's: other nodes know the wall clock alone.
-    pub fn ahead_by(mut self, ahead_ms: Millis) -> Self {
+    pub(crate) fn ahead_by(mut self, ahead_ms: Millis) -> Self {
         let all = self.voters.iter_mut().chain(&mut self.observers);
         all.for_each(|(_, progress)| progress.ahead_by(ahead_ms));
         self

@@ -152,7 +152,7 @@ impl Machine {
     }
 
     /// At level 0 of `kraft.version`, and if this node leads: the voters with the directories that they have told.
-    pub fn known_voters(&self) -> Option<&Arc<VoterSet>> {
+    pub(crate) fn known_voters(&self) -> Option<&Arc<VoterSet>> {
         match &self.role {
             Role::Leader(leader) => leader.known_voters.as_ref(),
             _ => None,
@@ -183,7 +183,7 @@ impl Machine {
     }
 
     /// The election state that goes with the role.
-    pub fn election_state(&self) -> ElectionState {
+    pub(crate) fn election_state(&self) -> ElectionState {
         let me = self.settings.me;
         let (leader_id, voted) = match &self.role {
             Role::Unattached(role) => (None, role.voted),
@@ -208,7 +208,7 @@ impl Machine {
     }
 
     /// When something happens by itself.
-    pub fn next_wake(&self) -> Option<Millis> {
+    pub(crate) fn next_wake(&self) -> Option<Millis> {
         let deadline = match &self.role {
             Role::Unattached(Unattached { election_at, .. })
             | Role::Prospective(Prospective { election_at, .. })

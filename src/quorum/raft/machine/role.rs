@@ -45,12 +45,12 @@ impl Ballot {
     }
 
     /// The voters that have granted their vote.
-    pub fn granting(&self) -> impl Iterator<Item = NodeId> {
+    pub(crate) fn granting(&self) -> impl Iterator<Item = NodeId> {
         self.0.iter().filter(|(_, vote)| **vote == Some(true)).map(|(id, _)| *id)
     }
 
     /// Whether a majority has granted its vote.
-    pub fn is_won(&self) -> bool {
+    pub(crate) fn is_won(&self) -> bool {
         self.granting().count() > self.0.len() / 2
     }
 
@@ -197,7 +197,7 @@ pub enum Role {
 
 impl Unattached {
     /// Asks for pre-votes until `election_at`.
-    pub fn to_prospective(&self, ballot: Ballot, election_at: Millis) -> Prospective {
+    pub(crate) fn to_prospective(&self, ballot: Ballot, election_at: Millis) -> Prospective {
         let (epoch, voted) = (self.epoch, self.voted);
         Prospective { epoch, leader_id: None, voted, ballot, retries: 1, election_at }
     }
@@ -205,7 +205,7 @@ impl Unattached {
 
 impl Follower {
     /// Asks for pre-votes until `election_at`.
-    pub fn to_prospective(&self, ballot: Ballot, election_at: Millis) -> Prospective {
+    pub(crate) fn to_prospective(&self, ballot: Ballot, election_at: Millis) -> Prospective {
         let (epoch, voted, leader_id) = (self.epoch, self.voted, Some(self.leader.id));
         Prospective { epoch, leader_id, voted, ballot, retries: self.retries + 1, election_at }
     }
@@ -213,18 +213,18 @@ impl Follower {
 
 impl Prospective {
     /// Stands for election in the next epoch until `election_at`.
-    pub fn to_candidate(&self, ballot: Ballot, election_at: Millis) -> Candidate {
+    pub(crate) fn to_candidate(&self, ballot: Ballot, election_at: Millis) -> Candidate {
         let (epoch, retries) = (self.epoch + 1, self.retries);
         Candidate { epoch, ballot, retries, election_at, is_backing_off: false }
     }
 
     /// Waits for a leader until `election_at`.
-    pub const fn to_unattached(&self, election_at: Millis) -> Unattached {
+    pub(crate) const fn to_unattached(&self, election_at: Millis) -> Unattached {
         Unattached { epoch: self.epoch, voted: self.voted, election_at }
     }
 
     /// Goes back to the epoch's leader, which counts as lost at `deadline`.
-    pub const fn to_follower(&self, leader_id: NodeId, deadline: Millis) -> Follower {
+    pub(crate) const fn to_follower(&self, leader_id: NodeId, deadline: Millis) -> Follower {
         let leader = KnownLeader::new(leader_id, deadline);
         Follower { epoch: self.epoch, leader, voted: self.voted, retries: self.retries }
     }
@@ -232,17 +232,17 @@ impl Prospective {
 
 impl Candidate {
     /// The only voter: it needs no other vote.
-    pub fn unopposed(epoch: LeaderEpoch, ballot: Ballot) -> Self {
+    pub(crate) fn unopposed(epoch: LeaderEpoch, ballot: Ballot) -> Self {
         Self { epoch, ballot, retries: 0, election_at: 0, is_backing_off: false }
     }
 
     /// Leads from `epoch_start` on.
-    pub const fn to_leader(&self, epoch_start: Offset) -> Leader {
+    pub(crate) const fn to_leader(&self, epoch_start: Offset) -> Leader {
         Leader::new(self.epoch, epoch_start)
     }
 
     /// Asks for pre-votes until `election_at`.
-    pub fn to_prospective(
+    pub(crate) fn to_prospective(
         &self,
         own: ReplicaKey,
         ballot: Ballot,
@@ -262,7 +262,7 @@ impl Candidate {
 impl Resigned {
     /// Waits for a leader of the next epoch until `election_at`. The own epoch is over for good: others may still name
     /// this node as its leader.
-    pub const fn to_unattached(&self, election_at: Millis) -> Unattached {
+    pub(crate) const fn to_unattached(&self, election_at: Millis) -> Unattached {
         Unattached { epoch: self.epoch + 1, voted: None, election_at }
     }
 }
@@ -282,7 +282,7 @@ impl Role {
     }
 
     /// The leader that the node fetches from.
-    pub const fn known_leader(&self) -> Option<&KnownLeader> {
+    pub(crate) const fn known_leader(&self) -> Option<&KnownLeader> {
         match self {
             Self::Follower(role) => Some(&role.leader),
             Self::Observer(role) => role.leader.as_ref(),
@@ -291,7 +291,7 @@ impl Role {
     }
 
     /// The leader that the node fetches from.
-    pub const fn known_leader_mut(&mut self) -> Option<&mut KnownLeader> {
+    pub(crate) const fn known_leader_mut(&mut self) -> Option<&mut KnownLeader> {
         match self {
             Self::Follower(role) => Some(&mut role.leader),
             Self::Observer(role) => role.leader.as_mut(),

@@ -72,7 +72,7 @@ impl Shape {
     }
 
     /// The epoch of the last record, or of the snapshot in its place; 0 for a log that never held any.
-    pub fn last_epoch(&self) -> LeaderEpoch {
+    pub(crate) fn last_epoch(&self) -> LeaderEpoch {
         let snapshot = self.snapshots.map_or(0, |(_, latest)| latest.epoch);
         self.epochs.last().map_or(snapshot, |&(epoch, _)| epoch)
     }
@@ -102,7 +102,7 @@ impl Shape {
     }
 
     /// Everything before `offset` is gone.
-    pub fn advance_start(&mut self, offset: Offset) {
+    pub(crate) fn advance_start(&mut self, offset: Offset) {
         self.start = self.start.max(offset);
         let keep = self.epochs.iter().rposition(|&(_, start)| start <= offset).unwrap_or(0);
         self.epochs.drain(..keep);
@@ -112,7 +112,7 @@ impl Shape {
     }
 
     /// The log begins anew behind `snapshot`.
-    pub fn restart_at(&mut self, snapshot: OffsetAndEpoch) {
+    pub(crate) fn restart_at(&mut self, snapshot: OffsetAndEpoch) {
         *self = Self {
             start: snapshot.offset,
             end: snapshot.offset,

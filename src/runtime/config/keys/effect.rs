@@ -201,7 +201,7 @@ pub fn effect(name: &str) -> Effect {
 }
 
 /// The effect of the key `name` of a group.
-pub fn group_effect(name: &str) -> Effect {
+pub(crate) fn group_effect(name: &str) -> Effect {
     match effect(&format!("group.{name}")) {
         Effect::Full => effect(name),
         other => other,

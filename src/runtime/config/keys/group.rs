@@ -79,7 +79,7 @@ pub static GROUP: &[Key] = keys! {
 };
 
 /// The broker key that a group's key falls back to; none where only the table's default holds.
-pub fn group_synonym(name: &str) -> Option<&'static str> {
+pub(crate) fn group_synonym(name: &str) -> Option<&'static str> {
     Some(match name {
         "consumer.assignment.interval.ms" => "group.consumer.assignment.interval.ms",
         "consumer.assignor.offload.enable" => "group.consumer.assignor.offload.enable",

@@ -16,11 +16,14 @@ mod topic;
 
 pub use broker::BROKER;
 pub use client_metrics::CLIENT_METRICS;
-pub use effect::{Effect, effect, group_effect};
-pub use group::{GROUP, group_synonym};
+pub(crate) use effect::group_effect;
+pub use effect::{Effect, effect};
+pub use group::GROUP;
+pub(crate) use group::group_synonym;
 pub use own::OWN;
-pub use quota::QUOTA;
-pub use removed::{ZOOKEEPER_GONE, removed, zookeeper_setting};
+pub(crate) use quota::QUOTA;
+pub use removed::removed;
+pub(crate) use removed::{ZOOKEEPER_GONE, zookeeper_setting};
 pub use topic::{TOPIC, TopicSynonym, Unit, topic_synonyms};
 
 /// The type of a value, as `DescribeConfigs` names it.
@@ -240,7 +243,7 @@ pub(super) fn definition_order() -> &'static [usize] {
 /// The names under which a broker's key may be set, the strongest first: the finer unit of time wins.
 ///
 /// `listener.name.<listener>.[<mechanism>.]<key>` falls back to `<key>` where `listeners_too`.
-pub fn broker_synonyms(name: &str, listeners_too: bool) -> Vec<String> {
+pub(crate) fn broker_synonyms(name: &str, listeners_too: bool) -> Vec<String> {
     const ROLL: &[&str] = &["log.roll.ms", "log.roll.hours"];
     const JITTER: &[&str] = &["log.roll.jitter.ms", "log.roll.jitter.hours"];
     const FLUSH: &[&str] = &["log.flush.interval.ms", "log.flush.scheduler.interval.ms"];
@@ -264,7 +267,7 @@ pub fn broker_synonyms(name: &str, listeners_too: bool) -> Vec<String> {
 }
 
 /// The plain key of `listener.name.<listener>.[<mechanism>.]<key>`; none without that prefix.
-pub fn listener_key(name: &str) -> Option<&str> {
+pub(crate) fn listener_key(name: &str) -> Option<&str> {
     /// The keys that may also carry a SASL mechanism before them.
     const PER_MECHANISM: &[&str] = &[
         "sasl.jaas.config",
@@ -278,7 +281,7 @@ pub fn listener_key(name: &str) -> Option<&str> {
 }
 
 /// The type of a broker's key, seeing through listener prefixes; none for a key that no table has.
-pub fn broker_kind(name: &str) -> Option<Kind> {
+pub(crate) fn broker_kind(name: &str) -> Option<Kind> {
     let known = |name: &str| find_setting(name).or_else(|| find(QUOTA, name)).map(|key| key.kind);
     known(name).or_else(|| listener_key(name).and_then(known))
 }

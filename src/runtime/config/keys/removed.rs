@@ -1,12 +1,12 @@
 //! Keys of older Kafka releases that files still carry: accepted, and said to do nothing.
 
 /// The advice for a configuration of Kafka 3 or older that is refused.
-pub const ZOOKEEPER_GONE: &str = "ZooKeeper is gone: metadata lives in the controllers' quorum. Set process.roles, \
+pub(crate) const ZOOKEEPER_GONE: &str = "ZooKeeper is gone: metadata lives in the controllers' quorum. Set process.roles, \
      node.id and controller.quorum.bootstrap.servers instead, as config/server.properties does; a cluster that still \
      runs with ZooKeeper must first be migrated with Kafka 3.9";
 
 /// The first of these settings that belongs to ZooKeeper.
-pub fn zookeeper_setting<'a>(mut names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+pub(crate) fn zookeeper_setting<'a>(mut names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     names.find(|name| name.starts_with("zookeeper."))
 }
 

@@ -181,7 +181,7 @@ pub fn replace(
 }
 
 /// Writes a new file that has no readers yet: a crash may leave it torn. The caller syncs its name.
-pub fn write_new(
+pub(crate) fn write_new(
     files: &dyn Files,
     path: &Path,
     bytes: &[u8],

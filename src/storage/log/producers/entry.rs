@@ -75,7 +75,7 @@ impl ProducerEntry {
     }
 
     /// The newest batch.
-    pub fn last_batch(&self) -> Option<&AppendedBatch> {
+    pub(crate) fn last_batch(&self) -> Option<&AppendedBatch> {
         self.batches().last()
     }
 

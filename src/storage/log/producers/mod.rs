@@ -278,7 +278,7 @@ impl Producers {
     }
 
     /// Drops the staged state, after the write has failed.
-    pub fn drop_staged(&mut self) {
+    pub(crate) fn drop_staged(&mut self) {
         self.staged.clear();
         self.completed.clear();
         self.undo.clear();
@@ -316,12 +316,12 @@ impl Producers {
     }
 
     /// Removes the transactions whose marker is below `high_watermark`, and so committed.
-    pub fn high_watermark_moved(&mut self, high_watermark: Offset) {
+    pub(crate) fn high_watermark_moved(&mut self, high_watermark: Offset) {
         self.unreplicated.retain(|_, last| *last >= high_watermark);
     }
 
     /// The first offset of a transaction without a committed marker.
-    pub fn first_unstable_offset(&self) -> Option<Offset> {
+    pub(crate) fn first_unstable_offset(&self) -> Option<Offset> {
         let first = |map: Option<&Offset>| map.copied();
         [first(self.ongoing.keys().next()), first(self.unreplicated.keys().next())]
             .into_iter()
@@ -358,7 +358,7 @@ impl Producers {
     }
 
     /// Whether producer `id` has a transaction open in this epoch.
-    pub fn has_transaction(&self, id: i64, epoch: i16) -> bool {
+    pub(crate) fn has_transaction(&self, id: i64, epoch: i16) -> bool {
         self.get(id).is_some_and(|entry| entry.epoch == epoch && entry.txn_first_offset.is_some())
     }
 

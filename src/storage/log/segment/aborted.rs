@@ -15,7 +15,7 @@ use crate::types::Offset;
 
 impl Segment {
     /// The transactions that were aborted in this segment, if they can be had without waiting.
-    pub fn known_aborted(&self) -> Option<Arc<Vec<AbortedTxn>>> {
+    pub(crate) fn known_aborted(&self) -> Option<Arc<Vec<AbortedTxn>>> {
         self.aborted.known()
     }
 

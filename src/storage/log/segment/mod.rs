@@ -247,7 +247,7 @@ impl Segment {
     }
 
     /// Closes the file. It is opened again when it is needed.
-    pub fn close_file(&self) {
+    pub(crate) fn close_file(&self) {
         self.file.store(None);
     }
 
@@ -309,7 +309,11 @@ impl Segment {
 
     /// The last batch that ends at byte `limit` or before, among those that begin at `from` or later. A batch must
     /// begin at `from`, and the batches must reach `limit`.
-    pub fn last_before(self: &Arc<Self>, from: u64, limit: u64) -> Result<Option<Found>, Error> {
+    pub(crate) fn last_before(
+        self: &Arc<Self>,
+        from: u64,
+        limit: u64,
+    ) -> Result<Option<Found>, Error> {
         let position = u32::try_from(limit).unwrap_or(u32::MAX);
         let hint =
             self.ask_offsets(|entries| index::floor_position(entries, position.saturating_sub(1)))?;

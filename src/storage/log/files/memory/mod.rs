@@ -328,7 +328,7 @@ impl MemoryFiles {
     }
 
     /// Sets the time for changed files.
-    pub fn set_now(&self, now: Millis) {
+    pub(crate) fn set_now(&self, now: Millis) {
         self.0.lock().now = now;
     }
 
@@ -365,7 +365,12 @@ impl MemoryFiles {
     }
 
     /// Copies bytes of one file into another, or to another position of the same, as a misdirected write would.
-    pub fn misdirect(&self, from: (&Path, u64), len: usize, to: (&Path, u64)) -> io::Result<()> {
+    pub(crate) fn misdirect(
+        &self,
+        from: (&Path, u64),
+        len: usize,
+        to: (&Path, u64),
+    ) -> io::Result<()> {
         let mut state = self.0.lock();
         let (source, target) = (state.file(from.0)?, state.file(to.0)?);
         let start = usize::try_from(from.1).map_err(|_| io::ErrorKind::InvalidInput)?;
@@ -384,7 +389,7 @@ impl MemoryFiles {
     }
 
     /// Marks the unsynced data of a file as written although the disk never got it, as a failed sync does.
-    pub fn lose_unsynced(&self, path: &Path) -> io::Result<()> {
+    pub(crate) fn lose_unsynced(&self, path: &Path) -> io::Result<()> {
         let mut state = self.0.lock();
         let node = state.file(path)?;
         state.node(node).dirty.clear();
