@@ -232,29 +232,6 @@ impl MetadataVersion {
             _ => 0,
         }
     }
-
-    /// The version of Fetch between brokers.
-    pub(crate) const fn fetch_request_version(self) -> i16 {
-        match self.0 {
-            27.. => 18,
-            21.. => 17,
-            19.. => 16,
-            10.. => 15,
-            9 => 14,
-            _ => 13,
-        }
-    }
-
-    /// The version of ListOffsets between brokers.
-    pub(crate) const fn list_offset_request_version(self) -> i16 {
-        match self.0 {
-            29.. => 11,
-            25.. => 10,
-            21.. => 9,
-            9.. => 8,
-            _ => 7,
-        }
-    }
 }
 
 impl fmt::Display for MetadataVersion {

@@ -31,6 +31,7 @@ impl Loader {
     }
 
     /// Whether a transaction is open.
+    #[cfg(test)]
     pub(crate) const fn is_in_transaction(&self) -> bool {
         self.before.is_some()
     }

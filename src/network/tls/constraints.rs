@@ -138,7 +138,8 @@ mod tests {
     #[test]
     fn names_of_each_kind_are_compared_with_limits() {
         let network: &[u8] = &[10, 1, 0, 0, 255, 255, 0, 0];
-        let cases: [(u8, &[u8], &[u8], Option<bool>); 20] = [
+        type Case<'a> = (u8, &'a [u8], &'a [u8], Option<bool>);
+        let cases: [Case<'_>; 20] = [
             (DNS, b"A.test", b"a.test", Some(true)),
             (DNS, b"x.a.test.", b"a.test", Some(true)),
             (DNS, b"xa.test", b"a.test", Some(false)),

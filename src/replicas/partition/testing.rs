@@ -8,6 +8,7 @@ use actix::Actor;
 use actix_rt::Arbiter;
 
 use super::actor::PartitionSpec;
+#[cfg(test)]
 use super::machine::Progress;
 use super::opening::Opening;
 use super::replica::Replica;
@@ -23,9 +24,7 @@ use crate::log::manager::LogManager;
 use crate::metadata::topics::PartitionRegistration;
 use crate::metrics::Metrics;
 use crate::supervision::{Intensity, Port, Supervisor};
-use crate::types::{
-    LeaderEpoch, NodeId, Offset, PartitionId, TopicIdPartition, TopicPartition, Uuid,
-};
+use crate::types::{LeaderEpoch, NodeId, PartitionId, TopicIdPartition, TopicPartition, Uuid};
 
 pub(super) fn config() -> Config {
     Config::combined([("log.dirs", "/one,/two"), ("log.segment.bytes", "1048576")])
@@ -117,7 +116,8 @@ pub fn lead_with_follower(replica: &Replica, leader_epoch: LeaderEpoch) {
 }
 
 /// The follower has all records below `log_end`.
-pub(crate) fn follower_has(replica: &Replica, log_end: Offset) {
+#[cfg(test)]
+pub(crate) fn follower_has(replica: &Replica, log_end: crate::types::Offset) {
     let progress = Progress {
         follower: 2,
         broker_epoch: -1,

@@ -210,7 +210,9 @@ mod tests {
             ("broker", true, false, "/var/lib/vltava/broker"),
             ("controller", false, true, "/var/lib/vltava/controller"),
         ] {
-            let path = Path::new("config").join(format!("{name}.properties"));
+            let path = std::path::PathBuf::from(crate::testing::repository_file(&format!(
+                "config/{name}.properties"
+            )));
             let config = Sources { file: Some(&path), ..Sources::default() }
                 .load()
                 .expect("a configuration");

@@ -33,7 +33,6 @@ pub(crate) use batch::key_id;
 pub use batch::{Nonces, OVERHEAD, control_batch, is_encrypted};
 pub use data_key::DataKey;
 pub use key_file::KeyFile;
-pub(crate) use provider::KEY_BYTES;
 pub use provider::{KeyProvider, MasterKeys};
 
 #[cfg(test)]

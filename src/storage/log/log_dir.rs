@@ -51,6 +51,7 @@ impl LogDir {
     }
 
     /// Whether the last stop was clean.
+    #[cfg(test)]
     pub(crate) const fn had_clean_shutdown(&self) -> bool {
         self.clean_shutdown
     }

@@ -18,7 +18,6 @@ pub use reader::Reader;
 pub use tags::UnknownTags;
 pub use text::{Text, replace_invalid_utf8};
 pub use values::Wire;
-pub(crate) use writer::uvarint_size;
 pub use writer::{ErrorCounts, Writer};
 
 /// The longest string in bytes, on the wire and in Kafka's files.

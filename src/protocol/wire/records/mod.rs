@@ -36,7 +36,6 @@ pub use batch::{Batch, Batches, Payload, split};
 pub use builder::{BatchBuilder, empty_batch};
 pub use control::{ControlType, EndTxnMarker};
 pub use error::RecordsError;
-pub(crate) use header::increment_sequence;
 pub use header::{
     BatchHeader, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, NO_SEQUENCE, NO_TIMESTAMP, TimestampType,
 };
@@ -48,4 +47,3 @@ pub use stream::RecordStream;
 pub use validate::{
     Depth, Fault, Options, Origin, Rejected, Target, Validated, check, check_request,
 };
-pub(crate) use varint::{write_varint, write_varlong};

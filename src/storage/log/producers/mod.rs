@@ -358,6 +358,7 @@ impl Producers {
     }
 
     /// Whether producer `id` has a transaction open in this epoch.
+    #[cfg(test)]
     pub(crate) fn has_transaction(&self, id: i64, epoch: i16) -> bool {
         self.get(id).is_some_and(|entry| entry.epoch == epoch && entry.txn_first_offset.is_some())
     }

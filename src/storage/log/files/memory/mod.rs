@@ -328,6 +328,7 @@ impl MemoryFiles {
     }
 
     /// Sets the time for changed files.
+    #[cfg(test)]
     pub(crate) fn set_now(&self, now: Millis) {
         self.0.lock().now = now;
     }
@@ -365,6 +366,7 @@ impl MemoryFiles {
     }
 
     /// Copies bytes of one file into another, or to another position of the same, as a misdirected write would.
+    #[cfg(test)]
     pub(crate) fn misdirect(
         &self,
         from: (&Path, u64),
@@ -389,6 +391,7 @@ impl MemoryFiles {
     }
 
     /// Marks the unsynced data of a file as written although the disk never got it, as a failed sync does.
+    #[cfg(test)]
     pub(crate) fn lose_unsynced(&self, path: &Path) -> io::Result<()> {
         let mut state = self.0.lock();
         let node = state.file(path)?;
