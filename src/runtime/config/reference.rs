@@ -141,7 +141,7 @@ mod tests {
         let differs = page.lines().zip(written.lines()).find(|(new, old)| new != old);
         assert!(
             page == written,
-            "`UPDATE_GOLDENFILES=1 cargo test --lib config::reference` writes docs/configuration.md anew. It differs \
+            "`UPDATE_GOLDENFILES=1 cargo test -p vltava-runtime config::reference` writes docs/configuration.md anew. It differs \
              in {differs:?}"
         );
     }

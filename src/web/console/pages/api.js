@@ -1,4 +1,4 @@
-// Calls of the console. The table in src/console/mod.rs has their names and fields.
+// Calls of the console. The table in src/web/console/mod.rs has their names and fields.
 
 import { parse, stringify } from "./json.js";
 
