@@ -1,7 +1,7 @@
 //! The way to the quorum of this process: a handle that survives restarts of the actor, and the messages it sends.
 //!
-//! Leader, voters, high watermark and the log's view are shared values that are read without a message. Only requests that need
-//! a decision goes to the actor: proposals, fetches of other nodes, elections.
+//! Leader, voters, high watermark and the log's view are shared values that are read without a message. Only requests
+//! that need a decision go to the actor: proposals, fetches of other nodes, elections.
 
 use std::collections::BTreeMap;
 use std::fmt;

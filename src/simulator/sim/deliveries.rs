@@ -1,4 +1,4 @@
-//! What the members of the share group have got, and what must follow from it: a record whose acceptance was confirmed
+//! The deliveries to the members of the share group, and their rules: a record whose acceptance was confirmed
 //! is never delivered again, none is delivered more often than the limit allows, and in the end each one is accepted,
 //! rejected, or has reached the limit.
 //!

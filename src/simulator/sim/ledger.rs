@@ -1,4 +1,4 @@
-//! What a reader of committed records may find in the compacted topic: no value of a transaction that is open or
+//! The values that a reader of committed records may find in the compacted topic: none of a transaction that is open or
 //! aborted, and every committed one unless its key has a later value.
 
 use std::collections::{BTreeMap, BTreeSet};

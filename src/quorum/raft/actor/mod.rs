@@ -5,8 +5,8 @@
 //! ends the actor; its successor opens the files anew, and leads in a new epoch.
 //!
 //! A full disk is waited for: nothing of the metadata log may be refused once it has an offset. A follower fetches
-//! again the records it had no room for, and goes on with the rest. A voter that cannot write its vote gives none: it opens
-//! its files anew, which brings back the last state that is on the disk.
+//! again the records it had no room for, and goes on with the rest. A voter that cannot write its vote gives none:
+//! it opens its files anew, which brings back the last state that is on the disk.
 
 pub(super) mod changer;
 pub(super) mod core;
