@@ -33,8 +33,7 @@ pub(super) mod extension {
     ];
 }
 
-/// The bits of the key usage that allow to sign a handshake, and certificates.
-const SIGNS: u8 = 0x80;
+/// The bit of the key usage that allows to sign certificates.
 const SIGNS_CERTIFICATES: u8 = 0x04;
 
 /// The tags of the kinds of alternative names.
@@ -160,11 +159,6 @@ impl<'a> Certificate<'a> {
         self.version >= 3
             && flag.is_some_and(|flag| flag.content != [0])
             && self.allows(SIGNS_CERTIFICATES)
-    }
-
-    /// Whether its key may sign a handshake.
-    pub(super) fn may_sign(&self) -> bool {
-        self.allows(SIGNS)
     }
 
     /// How many authorities may stand between this one and a peer; none if it sets no limit.

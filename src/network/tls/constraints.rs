@@ -2,8 +2,6 @@
 //!
 //! A limit concerns the names of its own kind alone. Where a name cannot be compared with it, the name is refused.
 
-use std::net::IpAddr;
-
 use super::certificate::{AlternativeName, Certificate, DIRECTORY, DNS, EMAIL, IP, URI, extension};
 use super::name::{self, Name};
 use crate::der::{self, Element, Reader};
@@ -68,16 +66,8 @@ fn names(certificate: &Certificate<'_>, is_host: bool) -> Vec<(u8, Vec<u8>)> {
         names.extend(name::mail_addresses(subject).map(|address| (EMAIL, address.to_vec())));
     }
     let has_hosts = certificate.alternative_names().any(|name| name.dns().is_some());
-    if let Some(common) = name::common_name(subject).filter(|_| is_host) {
-        let is_of_hosts = |byte: u8| byte.is_ascii_alphanumeric() || b"-._*".contains(&byte);
-        match common.parse::<IpAddr>() {
-            Ok(_) if names.iter().any(|(tag, _)| *tag == IP) => {}
-            Ok(IpAddr::V4(address)) => names.push((IP, address.octets().to_vec())),
-            Ok(IpAddr::V6(address)) => names.push((IP, address.octets().to_vec())),
-            Err(_) if has_hosts || !common.bytes().all(is_of_hosts) => {}
-            Err(_) => names.push((DNS, common.into_bytes())),
-        }
-    }
+    let common = name::common_name(subject).filter(|_| is_host && !has_hosts);
+    names.extend(common.map(|common| (DNS, common.into_bytes())));
     if !subject.content.is_empty() {
         names.push((DIRECTORY, subject.whole.to_vec()));
     }

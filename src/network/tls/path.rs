@@ -18,18 +18,18 @@ const FOR_ANYTHING: &[u8] = &[0x55, 0x1d, 37, 0];
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Peer {
     Server,
+    /// A server whose certificate must be for the name of a host. Only then may its common name stand for one.
+    NamedServer,
     Client,
 }
 
-/// Checks what the peer's own certificate says of itself.
+/// Checks the dates, extensions and purposes of the peer's own certificate. Its key usage is not looked at, unlike in
+/// Java: earlier releases took keys without digitalSignature.
 pub(super) fn check_own(peer: Peer, own: &Certificate<'_>, now: i64) -> Result<(), Refusal> {
     check_alone(own, now)?;
-    let wanted = [FOR_ANYTHING, if peer == Peer::Server { FOR_SERVERS } else { FOR_CLIENTS }];
+    let wanted = [FOR_ANYTHING, if peer == Peer::Client { FOR_CLIENTS } else { FOR_SERVERS }];
     if own.purposes().is_some_and(|all| !all.iter().any(|purpose| wanted.contains(purpose))) {
         return Err(bad(own, "is for another purpose"));
-    }
-    if !own.may_sign() {
-        return Err(bad(own, "is for another purpose: its key usage lacks digitalSignature"));
     }
     Ok(())
 }
@@ -54,8 +54,7 @@ pub(super) fn check(peer: Peer, path: &[Certificate<'_>], now: i64) -> Result<()
         for below in between[at..].iter().filter(|one| !one.is_self_issued()) {
             constraints::check(authority, below, false).map_err(|why| refused(below, why))?;
         }
-        // Java takes a client's common name for a host too, wherever it heeds the limits.
-        let is_host = peer == Peer::Server || at > 0;
+        let is_host = peer == Peer::NamedServer;
         constraints::check(authority, own, is_host).map_err(|why| refused(own, why))?;
     }
     policies::check(between, own).map_err(|why| bad(own, why))

@@ -55,7 +55,9 @@ impl ServerCertVerifier for ServerCheck {
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        self.trust.check(Peer::Server, own, others, now)?;
+        let is_named = self.checks_names && matches!(host, ServerName::DnsName(_));
+        let peer = if is_named { Peer::NamedServer } else { Peer::Server };
+        self.trust.check(peer, own, others, now)?;
         if self.checks_names {
             let certificate = Certificate::read(own)
                 .ok_or(rustls::Error::InvalidCertificate(rustls::CertificateError::BadEncoding))?;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use rustls::pki_types::UnixTime;
 
 use super::*;
-use crate::tls::path::Peer;
+use crate::tls::path::{self, Peer};
 use crate::tls::revocation::Revocations;
 use crate::tls::trust::Trust;
 
@@ -47,6 +47,16 @@ fn a_peer_may_send_its_authorities_in_any_order_and_with_others() {
     let sent = [own, root, &others[2], upper, &others[1], upper, lower, root].map(Clone::clone);
     assert_eq!(check(&sent), Ok(()));
     assert!(check(&[own, upper, root].map(Clone::clone)).is_err());
+}
+
+#[test]
+fn a_common_name_that_stands_for_a_host_is_within_the_limits() {
+    let (_, case) = cases().find(|(title, _)| title.starts_with("a common name")).expect("a case");
+    let chain: Vec<_> = case.iter().rev().filter_map(|bytes| Certificate::read(bytes)).collect();
+    let now = chain[2].not_before + 3600;
+    let refusal = |peer: Peer| path::check(peer, &chain, now).err().map(|refusal| refusal.text);
+    assert_eq!(refusal(Peer::Server), None);
+    assert!(refusal(Peer::NamedServer).is_some_and(|text| text.contains("DNS:ann")));
 }
 
 #[test]
