@@ -108,6 +108,13 @@ impl Endpoint {
         Self { proxies: Proxies::default(), ..self }
     }
 
+    /// The same server as an identity provider. A proxy for `http:` reads secrets and can replace keys, so only Java's
+    /// switch names one: `HTTP_PROXY` is often set for all programs of a machine.
+    pub(crate) fn for_logins(mut self) -> Self {
+        self.proxies.forget_plain_variables();
+        self
+    }
+
     /// Sends a request to the endpoint's address. The two times are those to connect and to answer.
     ///
     /// A GET follows redirections within one protocol, as in Java. A POST has secrets, so it follows only those that

@@ -44,6 +44,11 @@ impl Proxies {
         Self(switches.chain(variables).collect())
     }
 
+    /// Forgets the variables that name a proxy for `http:`.
+    pub(super) fn forget_plain_variables(&mut self) {
+        self.0.retain(|name, _| !name.eq_ignore_ascii_case("http_proxy"));
+    }
+
     /// The first of these settings that is not empty, with its value.
     fn first(&self, names: &[&'static str]) -> Option<(&'static str, &str)> {
         let mut set = names.iter().filter_map(|name| Some((*name, self.0.get(name)?.trim())));

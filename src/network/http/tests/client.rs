@@ -140,6 +140,18 @@ async fn a_proxy_gets_the_whole_address_of_a_plain_request() {
     assert!(head.contains("\r\nProxy-Authorization: Basic YW5uOnBAc3M=\r\n"), "{head}");
 }
 
+#[test]
+fn no_variable_sends_a_login_through_a_proxy_in_clear_text() {
+    let is_direct = |url: &str, setting: &str| {
+        let provider = endpoint(url, &[(setting, "proxy.test")]).for_logins();
+        matches!(provider.proxies.choose(&provider.url), Ok(None))
+    };
+    assert!(is_direct("http://node.test", "HTTP_PROXY"));
+    assert!(is_direct("http://node.test", "http_proxy"));
+    assert!(!is_direct("http://node.test", "http.proxyHost"));
+    assert!(!is_direct("https://node.test", "HTTPS_PROXY"));
+}
+
 #[tokio::test]
 async fn tls_goes_through_a_tunnel_of_the_proxy() {
     let (socket, proxy) = listen().await;

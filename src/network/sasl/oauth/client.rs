@@ -247,7 +247,7 @@ impl Credentials {
             |key: &str, default: u64| number(settings, key, default).map(Duration::from_millis);
         let default_ms = http::TIMEOUT.as_secs() * 1000;
         Ok(Self {
-            endpoint: http::Endpoint::new(url, &module.options)?,
+            endpoint: http::Endpoint::new(url, &module.options)?.for_logins(),
             form,
             timeouts: [
                 time("sasl.login.connect.timeout.ms", default_ms)?,

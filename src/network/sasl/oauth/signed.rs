@@ -63,7 +63,7 @@ impl Validator {
             Address::Http(url) => {
                 let refresh_ms =
                     number(settings, "sasl.oauthbearer.jwks.endpoint.refresh.ms", 3_600_000)?;
-                let endpoint = Endpoint::new(url, &module.options)?;
+                let endpoint = Endpoint::new(url, &module.options)?.for_logins();
                 Source::Http(Fetched::shared(endpoint, Duration::from_millis(refresh_ms)))
             }
         };
