@@ -30,12 +30,15 @@ impl Krb5Conf {
             conf.add(&["libdefaults", "default_realm"], realm);
             kdcs.split(':').for_each(|kdc| conf.add(&["realms", realm, "kdc"], kdc));
         }
-        match named {
-            Some(path) if given.is_none() || Path::new(&path).exists() => {
-                conf.read(Path::new(&path), 0)?;
+        let read = match named {
+            Some(path) => conf.read(Path::new(&path), 0),
+            None => conf.read_list(&env::var("KRB5_CONFIG").unwrap_or_default()),
+        };
+        match read {
+            Err(error) if given.is_some() => {
+                tracing::warn!("{error}; the switches name the realm and its KDCs");
             }
-            Some(_) => {}
-            None => conf.read_list(&env::var("KRB5_CONFIG").unwrap_or_default())?,
+            other => other?,
         }
         Ok(conf)
     }
