@@ -42,8 +42,11 @@ pub(super) fn add(variables: &Map, secret: &str, start: &mut Start) -> Result<()
     let mut settings = start.settings.clone();
     let controllers = setting(&start.settings, "controller.listener.names").to_uppercase();
     let controllers: Vec<&str> = controllers.split(',').map(str::trim).collect();
-    // A broker logs in at the controllers' listener without having it.
-    let mut listeners = protocols(&settings, &controllers);
+    // A broker logs in at the controllers' listener without having it, unless it has a login for all listeners.
+    let has_login = settings.contains_key("sasl.jaas.config")
+        || value(variables, "KAFKA_OPTS").is_some_and(|switches| switches.contains(JAAS_FILE));
+    let is_seen_to = has_login && value(variables, "KAFKA_CONTROLLER_PASSWORD").is_none();
+    let mut listeners = protocols(&settings, if is_seen_to { &[][..] } else { &controllers[..] });
     listeners.retain(|(_, protocol)| protocol.starts_with("SASL"));
     if listeners.is_empty() {
         return Ok(());
@@ -166,7 +169,8 @@ impl Users<'_> {
         if let Some(client) = self.clients.iter().find(|(client, _)| *client == name) {
             return Ok(Some(client.clone()));
         }
-        if let Some(secret) = self.secret {
+        // SCRAM stores the password of the first start, and each start has another secret.
+        if let Some(secret) = self.secret.filter(|_| mechanism == "PLAIN") {
             return Ok(Some((name, secret.to_owned())));
         }
         Err(format!(

@@ -255,7 +255,13 @@ fn prepared(image: Image, variables: &Map, read: Read<'_>) -> Result<Map, String
         let bytes = read(path).ok_or_else(|| format!("{name}: {path} cannot be read"))?;
         prepared.insert(base.to_owned(), text(&bytes));
     }
+    // Earlier releases ignored the old name for the folders, and their data must be found again.
+    let folders = protection::value(variables, "KAFKA_CFG_LOG_DIRS").unwrap_or(image.data());
+    let has_data = folders.split(',').any(|it| read(&format!("{it}/meta.properties")).is_some());
     for (old, new) in OLD_NAMES {
+        if has_data && old == "KAFKA_LOGS_DIRS" {
+            continue;
+        }
         prepared.extend(prepared.get(old).cloned().map(|value| (new.to_owned(), value)));
     }
     for (name, value) in prepared.clone() {
