@@ -20,8 +20,11 @@ use crate::wire::stored::metadata::ConfigRecord;
 pub const ENCRYPTION_KEY: &str = "encryption.key";
 
 /// The master key of a topic whose setting was removed. It exists only as a copy, so that new replicas are encrypted as
-/// the old ones are.
+/// the old ones are. [`NO_MASTER_KEY`] if the setting was deleted by name, which ends the encryption.
 pub const FORMER_ENCRYPTION_KEY: &str = "former.encryption.key";
+
+/// The value that stands for plain records.
+pub const NO_MASTER_KEY: &str = "none";
 
 /// The own settings of groups.
 pub const GROUP_KEYS: [&str; 6] = [
@@ -74,7 +77,7 @@ pub(super) fn missing<'a>(image: &Image, name: &'a str) -> Option<(ConfigResourc
     image.configs.value(resource.kind, &resource.name, key).is_none().then_some((resource, key))
 }
 
-/// The master key that `topic` had when its setting was removed.
+/// The master key that `topic` had when its setting was removed; see [`FORMER_ENCRYPTION_KEY`].
 pub fn former_master_key<'a>(image: &'a Image, topic: &str) -> Option<&'a str> {
     let copies = Some(image.configs.copies()).filter(|copies| !copies.is_empty())?;
     copies.get(&of_topic(FORMER_ENCRYPTION_KEY, image.topics.id(topic)?)).map(String::as_str)

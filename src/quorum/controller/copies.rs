@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, HashMap};
 use crate::metadata::Image;
 use crate::metadata::configs::ResourceType;
 use crate::metadata::own_settings::{
-    self, ENCRYPTION_KEY, FORMER_ENCRYPTION_KEY, GROUP_KEYS, of_group, of_topic,
+    self, ENCRYPTION_KEY, FORMER_ENCRYPTION_KEY, GROUP_KEYS, NO_MASTER_KEY, of_group, of_topic,
 };
 use crate::raft::events::VersionedRecord;
 use crate::types::TopicId;
@@ -22,8 +22,13 @@ fn records_of(image: &Image, changes: Vec<Change>) -> impl Iterator<Item = Versi
     changes.map(|(name, value)| (MetadataRecord::Config(own_settings::record(name, value)), 0))
 }
 
-/// The records of a decision on `image`, each followed by those for its copies.
-pub(super) fn with_copies(image: &Image, records: Vec<VersionedRecord>) -> Vec<VersionedRecord> {
+/// The records of a decision on `image`, each followed by those for its copies. `deletes_by_name`: the request
+/// names the settings that it deletes. AlterConfigs does not: it drops those that its client does not know.
+pub(super) fn with_copies(
+    image: &Image,
+    records: Vec<VersionedRecord>,
+    deletes_by_name: bool,
+) -> Vec<VersionedRecord> {
     let matters = |(record, _): &VersionedRecord| {
         matches!(record, MetadataRecord::Config(_) | MetadataRecord::RemoveTopic(_))
     };
@@ -40,7 +45,7 @@ pub(super) fn with_copies(image: &Image, records: Vec<VersionedRecord>) -> Vec<V
             MetadataRecord::RemoveTopic(topic) => [ENCRYPTION_KEY, FORMER_ENCRYPTION_KEY]
                 .map(|key| (of_topic(key, topic.topic_id), None))
                 .into(),
-            MetadataRecord::Config(config) => changes_by(image, &created, config),
+            MetadataRecord::Config(config) => changes_by(image, &created, config, deletes_by_name),
             _ => Vec::new(),
         };
         all.push(record);
@@ -53,6 +58,7 @@ fn changes_by(
     image: &Image,
     created: &HashMap<String, TopicId>,
     config: &ConfigRecord,
+    deletes_by_name: bool,
 ) -> Vec<Change> {
     let (resource, key, value) = (&*config.resource_name, &*config.name, &config.value);
     match ResourceType(config.resource_type) {
@@ -63,7 +69,11 @@ fn changes_by(
             let id = created.get(resource).copied().or_else(|| image.topics.id(resource));
             let Some(id) = id else { return Vec::new() };
             let before = image.configs.value(ResourceType::TOPIC, resource, key).map(str::trim);
-            let former = before.filter(|name| value.is_none() && !matches!(*name, "" | "none"));
+            let former = match value {
+                Some(_) => None,
+                None if deletes_by_name => Some(NO_MASTER_KEY),
+                None => before.filter(|name| !matches!(*name, "" | NO_MASTER_KEY)),
+            };
             let former = (of_topic(FORMER_ENCRYPTION_KEY, id), former.map(str::to_owned));
             vec![(of_topic(key, id), value.clone()), former]
         }
@@ -129,7 +139,7 @@ mod tests {
     }
 
     fn decided(image: &Image, records: Vec<VersionedRecord>) -> Image {
-        replayed(image, with_copies(image, records))
+        replayed(image, with_copies(image, records, false))
     }
 
     /// The image from a snapshot that a Kafka node has written of it.
@@ -173,6 +183,17 @@ mod tests {
         let image = through_kafka(&replayed(&image, vec![removal(1), topic(2)]));
         assert_eq!(image.configs.topic("t"), None);
         assert!(replayed(&image, catch_up(&image)).configs.copies().is_empty());
+    }
+
+    #[test]
+    fn a_deletion_by_name_is_remembered_as_the_end_of_the_encryption() {
+        let image = decided(&Image::default(), vec![topic(1), key(Some("k"))]);
+        let image = through_kafka(&replayed(&image, with_copies(&image, vec![key(None)], true)));
+        assert_eq!(image.configs.topic("t"), None);
+        assert_eq!(own_settings::former_master_key(&image, "t"), Some(NO_MASTER_KEY));
+        assert!(catch_up(&image).is_empty());
+        let image = decided(&image, vec![key(Some("k"))]);
+        assert_eq!(own_settings::former_master_key(&image, "t"), None);
     }
 
     #[test]

@@ -218,7 +218,9 @@ impl Machine {
         now: Millis,
     ) -> Decision<ControllerReply> {
         let decision = self.decide_by_kind(request, context, now);
-        Decision { records: copies::with_copies(self.image(), decision.records), ..decision }
+        let deletes_by_name = matches!(request, ControllerRequest::IncrementalAlterConfigs(_));
+        let records = copies::with_copies(self.image(), decision.records, deletes_by_name);
+        Decision { records, ..decision }
     }
 
     fn decide_by_kind(

@@ -34,11 +34,16 @@ impl PartitionManager {
             (None, None) => true,
             _ => false,
         };
+        // A setting may have come and gone between the two images.
+        let same_former_key = |topic: &str| {
+            own_settings::former_master_key(before, topic)
+                == own_settings::former_master_key(image, topic)
+        };
         // Those of deleted topics keep theirs to the end.
         let stays = |replica: &Arc<Replica>| image.topics.by_id(replica.id.topic_id).is_some();
         for replica in self.spec.table.all().into_iter().filter(stays) {
-            if broker_changed || !same(&replica.name.topic) {
-                let topic = &replica.name.topic;
+            let topic = &replica.name.topic;
+            if broker_changed || !same(topic) || !same_former_key(topic) {
                 let settings =
                     settings.entry(topic.clone()).or_insert_with(|| self.settings_of(image, topic));
                 self.configure(&replica, settings.clone());

@@ -9,6 +9,7 @@ use std::sync::{Arc, Once};
 use super::machine::Limits;
 use crate::config::{Compression, Config, LogConfig, TimestampType};
 use crate::log::settings::LogSettings;
+use crate::metadata::own_settings::NO_MASTER_KEY;
 use crate::types::{Millis, PartitionId};
 use crate::wire::compression::{self, Codec};
 use crate::wire::records;
@@ -35,12 +36,15 @@ impl ReplicaSettings {
         Self { config, log, replication }
     }
 
-    /// The same with the master key that the topic had, if its setting is missing now.
+    /// The same with the master key that the topic had, if its setting is missing now; or with plain records, if
+    /// the setting was deleted by name.
     pub(super) fn or_encrypted_with(self, former: Option<&str>) -> Self {
         if former.is_none() || self.log.encryption_key.is_some() || self.log.encryption_off {
             return self;
         }
-        let log = LogSettings { encryption_key: former.map(Arc::from), ..(*self.log).clone() };
+        let encryption_key = former.filter(|name| *name != NO_MASTER_KEY).map(Arc::from);
+        let encryption_off = former == Some(NO_MASTER_KEY);
+        let log = LogSettings { encryption_key, encryption_off, ..(*self.log).clone() };
         Self { log: Arc::new(log), ..self }
     }
 
@@ -200,6 +204,18 @@ mod tests {
         };
         let keys = [None, Some("new"), Some("none"), Some("")].map(key);
         assert_eq!(keys, [Some("old".into()), Some("new".into()), None, None]);
+    }
+
+    #[test]
+    fn a_deleted_setting_leaves_the_key_of_the_broker_or_plain_records() {
+        let deleted = |broker: Config| {
+            let settings = TopicSettings::default().of(&Arc::new(broker), None);
+            let log = settings.or_encrypted_with(Some(NO_MASTER_KEY)).log;
+            (log.encryption_key.clone(), log.encryption_off)
+        };
+        assert_eq!(deleted(Config::combined([])), (None, true));
+        let keyed = [("encryption.keys.location", "/keys"), ("log.encryption.key", "all")];
+        assert_eq!(deleted(Config::combined(keyed)), (Some(Arc::from("all")), false));
     }
 
     #[test]

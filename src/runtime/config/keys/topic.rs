@@ -22,7 +22,7 @@ pub static TOPIC: &[Key] = keys! {
     "delete.retention.ms": Long = "86400000", AtLeast(0), Medium, ClusterWide,
         "How long tombstones stay in a compacted topic.";
     "encryption.key": String = "", Any, Internal, ClusterWide,
-        "The name of the master key for new segments. Empty or \"none\": they are not encrypted. If the setting is removed, an encrypted topic keeps its key. Vltava's own.";
+        "The name of the master key for new segments. Empty or \"none\": they are not encrypted. If the setting is lost, and not deleted by name, an encrypted topic keeps its key. Vltava's own.";
     "errors.deadletterqueue.group.enable": Boolean = "false", Any, Medium, ClusterWide,
         "Whether share groups may write dead letters to this topic.";
     "file.delete.delay.ms": Long = "60000", AtLeast(0), Medium, ClusterWide,
