@@ -139,11 +139,23 @@ impl Move {
 /// The copy of a log.
 pub(super) struct FutureLog {
     pub(super) log: Log,
+    /// The replica that moves.
+    replica: Arc<Replica>,
     /// Bytes copied since the last sync.
     unsynced: u64,
     /// How often the replica's log had been truncated when the copy was compared with it. After another truncation the
     /// copy has records that are gone.
     pub(super) truncations: u64,
+}
+
+impl FutureLog {
+    /// Takes over the replica's present settings: its encryption may have changed since the copy was opened.
+    fn update_settings(&mut self) {
+        let settings = self.replica.settings().log.clone();
+        if !Arc::ptr_eq(&settings, self.log.settings()) {
+            self.log.update_config(settings);
+        }
+    }
 }
 
 /// The result of an attempt to replace the log.
@@ -192,7 +204,7 @@ pub(super) fn open(
         tracing::warn!(partition = %moving.replica.name, "an unfinished copy differs from its log: copying again");
         log.truncate_fully_and_start_at(source.log_start_offset(), now)?;
     }
-    Ok(FutureLog { log, unsynced: 0, truncations })
+    Ok(FutureLog { log, replica: moving.replica.clone(), unsynced: 0, truncations })
 }
 
 /// Renames a directory with the partition's name in the new log directory. An earlier process has left it there, and
@@ -226,7 +238,10 @@ pub(super) fn copy(
     source: &PartitionView,
     now: Millis,
 ) -> Result<usize, Error> {
-    let copied = append(&mut future.log, source, CHUNK, source.high_watermark(), now)?;
+    // In this order, no record is copied with older settings than it was written with.
+    let committed = source.high_watermark();
+    future.update_settings();
+    let copied = append(&mut future.log, source, CHUNK, committed, now)?;
     future.unsynced += copied as u64;
     if copied == 0 || future.unsynced >= SYNC_EVERY {
         let end = future.log.log_end_offset();
@@ -330,6 +345,7 @@ fn finish(
         return Err(ApiError::new(ErrorCode::KafkaStorageError, text).into());
     }
     let end = source.log_end_offset();
+    future.update_settings();
     append(&mut future.log, source.view(), LAST, end, now)?;
     if future.log.log_end_offset() < end || moving.is_cancelled() {
         // Another leader may remove records that are not committed, and the copy would keep them.

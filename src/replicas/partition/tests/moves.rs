@@ -76,6 +76,20 @@ fn damage_that_a_move_meets_is_repaired() {
     });
 }
 
+#[test]
+fn a_copy_takes_no_plain_records_after_the_topic_got_a_master_key() {
+    let fixture = Fixture::new(MemoryFiles::new());
+    let mut log = fixture.open();
+    write(&mut log, 3, 0);
+    let moving = Move::new(fixture.replica.clone(), 1, None);
+    let mut future = open(&fixture.logs, &moving, 0, NOW).unwrap();
+    let own = [("encryption.key".to_owned(), "missing".to_owned())].into();
+    let topic = LogConfig::lenient(&config(), &own);
+    fixture.replica.set_settings(ReplicaSettings::new(Arc::new(topic), &config()));
+    let refused = copy(&mut future, fixture.replica.shared_view(), NOW).unwrap_err();
+    assert_eq!((refused.code(), future.log.log_end_offset()), (ErrorCode::KafkaStorageError, 0));
+}
+
 /// No batch has the epoch, and the copy has only batches. Followers that name the epoch would be refused until somebody
 /// writes.
 #[test]
