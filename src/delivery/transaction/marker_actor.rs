@@ -54,6 +54,8 @@ const BATCH_MAX: usize = 256;
 const REPORT_MAX: usize = 8;
 /// The first pause before a retry, and the longest.
 const BACKOFF_MS: (u64, u64) = (20, 1_000);
+/// The round of a delivery after which the operator is warned: about half a minute.
+const LASTING_ROUNDS: u64 = 35;
 /// The time limit of a leader's response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -353,6 +355,7 @@ impl Delivery {
     /// Sends all markers, and repeats them for as long as it takes, or until another shard has the work.
     async fn run(mut self) {
         let mut pause_ms = BACKOFF_MS.0;
+        let mut rounds = 0;
         loop {
             let (partition, leader_epoch) = self.shard;
             let leads = self.spec.shards.leads_in(partition, leader_epoch);
@@ -361,12 +364,30 @@ impl Delivery {
                 return;
             }
             let without_leader = if leads { self.send_to_leaders() } else { 0 };
+            rounds += 1;
+            if rounds == LASTING_ROUNDS {
+                self.warn_of_delay(without_leader);
+            }
             // Some transactions have no partition left from the beginning.
             self.report_to_shard();
             self.await_answers(Duration::from_millis(pause_ms)).await;
             self.count_waiting(without_leader, pause_ms == BACKOFF_MS.1);
             pause_ms = (pause_ms * 2).min(BACKOFF_MS.1);
         }
+    }
+
+    fn warn_of_delay(&self, without_leader: usize) {
+        let (partition, unreported) = (self.shard.0, self.unreported.len());
+        let id = self.unreported.first().map(|one| &*one.transactional_id);
+        let without_markers = self.open.len();
+        tracing::warn!(
+            partition,
+            id,
+            unreported,
+            without_markers,
+            without_leader,
+            "transactions do not end: their markers or their ends are not written; trying again"
+        );
     }
 
     /// Asks all leaders that owe no answer, at the same time. Returns the number of transactions with a partition that

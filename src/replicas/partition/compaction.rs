@@ -75,6 +75,9 @@ impl Compaction {
                 tracing::info!(partition = %name, took_ms, from_bytes = stats.read_bytes,
                     to_bytes = stats.written_bytes, segments = stats.segments, "compacted a log");
             }
+            Err(Early::Moot(code)) if code != ErrorCode::None && self.pace().is_wanted() => {
+                tracing::warn!(partition = %name, %code, "compaction ended early: the log is not available");
+            }
             Err(Early::Moot(code)) => {
                 tracing::debug!(partition = %name, %code, "compaction ended early");
             }

@@ -46,6 +46,9 @@ const FIRST_DELAY_MS: Millis = 20;
 /// After so many errors in a row, a partition no longer shortens the wait of a request.
 const URGENT_ERRORS_MAX: u32 = 5;
 
+/// After so many errors in a row, about half a minute, a change of leaders no longer explains them.
+const LASTING_ERRORS: u32 = 35;
+
 /// The state of a partition, as in the module's picture.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
@@ -442,7 +445,8 @@ pub(super) fn adopts(position: &Position, leader: &LeaderOffsets) -> bool {
         || (leader.start > position.start && leader.start <= position.high_watermark)
 }
 
-/// Logs an error of the leader: the first of a row, unless it is a usual one after a change of leaders.
+/// Logs an error of the leader: the first of a row, unless it is a usual one after a change of leaders; and
+/// one that lasts.
 fn report(partition: &Partition, id: TopicIdPartition, code: ErrorCode) {
     let is_usual = matches!(
         code,
@@ -452,7 +456,7 @@ fn report(partition: &Partition, id: TopicIdPartition, code: ErrorCode) {
             | ErrorCode::UnknownTopicOrPartition
     );
     let (topic, number) = (&*partition.followed.topic, id.partition);
-    if partition.errors == 0 && !is_usual {
+    if (partition.errors == 0 && !is_usual) || partition.errors == LASTING_ERRORS {
         tracing::warn!(topic, partition = number, error = %code, "the leader refuses a follower's fetch");
     } else {
         tracing::debug!(topic, partition = number, error = %code, "the leader refuses a follower's fetch");

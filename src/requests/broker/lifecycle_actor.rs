@@ -24,6 +24,9 @@ use crate::types::{Millis, NodeId, Offset, Uuid};
 use crate::wire::messages::broker_heartbeat::BrokerHeartbeatRequest;
 use crate::wire::messages::broker_registration::{BrokerRegistrationRequest, Listener};
 
+/// How long registrations may fail without a warning. The session of an earlier process usually ends before.
+const QUIET_MS: Millis = 15_000;
+
 /// Finds the cordoned log directories for an image; none if the cluster's metadata version lacks the feature.
 pub type CordonedDirs = Arc<dyn Fn(&Image) -> Option<Vec<Uuid>> + Send + Sync>;
 
@@ -77,6 +80,8 @@ pub struct LifecycleActor {
     dirs_told: bool,
     /// The error of the last heartbeat, if the controller refused it.
     refusal: Option<ErrorCode>,
+    /// The time of the next warning, while registrations fail.
+    warn_at: Option<Millis>,
     watch: DeathWatch,
 }
 
@@ -92,6 +97,7 @@ impl LifecycleActor {
             listeners: Vec::new(),
             dirs_told: false,
             refusal: None,
+            warn_at: None,
             watch,
         }
     }
@@ -187,10 +193,13 @@ impl LifecycleActor {
             let event = match answer {
                 Err(code) => {
                     tracing::debug!(%code, "the registration got no answer");
+                    actor.note_registration(Some(code));
                     Event::Unanswered
                 }
                 Ok(response) => {
-                    Event::Registered(checked(response.error_code).map(|()| response.broker_epoch))
+                    let registered = checked(response.error_code);
+                    actor.note_registration(registered.err());
+                    Event::Registered(registered.map(|()| response.broker_epoch))
                 }
             };
             let is_registered = matches!(event, Event::Registered(Ok(_)));
@@ -200,6 +209,18 @@ impl LifecycleActor {
                 actor.step(Event::Changed, ctx);
             }
         }));
+    }
+
+    /// Warns once if registrations keep failing.
+    fn note_registration(&mut self, error: Option<ErrorCode>) {
+        let now = self.spec.clock.monotonic();
+        self.warn_at = error.map(|_| self.warn_at.unwrap_or(now + QUIET_MS));
+        if let Some(code) = error
+            && self.warn_at.is_some_and(|at| at <= now)
+        {
+            tracing::warn!(%code, "the broker cannot register with the controller; trying again");
+            self.warn_at = Some(Millis::MAX);
+        }
     }
 
     fn heartbeat(&self, request: BrokerHeartbeatRequest, ctx: &mut Context<Self>) {

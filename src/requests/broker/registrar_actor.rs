@@ -13,6 +13,9 @@ use crate::controller::client::ControllerClient;
 use crate::supervision::{DeathWatch, Stop};
 use crate::wire::messages::controller_registration::ControllerRegistrationRequest;
 
+/// After so many registrations without an answer the operator is warned. A few are usual during an election.
+const UNANSWERED_MAX: u64 = 8;
+
 /// The actor's configuration and its links to other parts.
 #[derive(Clone)]
 pub struct RegistrarSpec {
@@ -35,13 +38,15 @@ pub struct RegistrarActor {
     spec: RegistrarSpec,
     registrar: Registrar,
     wake: Option<SpawnHandle>,
+    /// The registrations in a row that got no answer.
+    unanswered: u64,
     watch: DeathWatch,
 }
 
 impl RegistrarActor {
     /// An actor that has received no metadata yet.
     pub fn new(spec: RegistrarSpec, watch: DeathWatch) -> Self {
-        Self { spec, registrar: Registrar::default(), wake: None, watch }
+        Self { spec, registrar: Registrar::default(), wake: None, unanswered: 0, watch }
     }
 
     fn step(&mut self, event: Event, ctx: &mut Context<Self>) {
@@ -62,11 +67,16 @@ impl RegistrarActor {
     fn register(&self, ctx: &mut Context<Self>) {
         let answer = self.spec.controller.send(self.spec.registration.clone());
         ctx.spawn(answer.into_actor(self).map(|answer, actor: &mut Self, ctx| {
+            actor.unanswered = if answer.is_ok() { 0 } else { actor.unanswered + 1 };
             let event = match answer {
                 Ok(response) if response.error_code == 0 => Event::Accepted,
                 Ok(response) => {
                     let code = response.error_code;
                     tracing::warn!(code, "the controller's registration is refused");
+                    Event::Failed
+                }
+                Err(error) if actor.unanswered == UNANSWERED_MAX => {
+                    tracing::warn!(%error, "the controller's registration gets no answer; trying again");
                     Event::Failed
                 }
                 Err(error) => {
