@@ -56,12 +56,15 @@ def permissions() -> Permissions:
 
 def served() -> dict[str, list[str]]:
     """The listeners of each API."""
-    found: dict[str, list[str]] = {}
     table = (SOURCE / "requests" / "api" / "table.rs").read_text()
-    for api, listeners in re.findall(r"^    row\(ApiKey::(\w+), (\w+),", table, re.MULTILINE):
-        both = listeners == "BOTH"
-        found.setdefault(api, []).extend(["broker", "controller"] if both else [listeners.lower()])
-    return found
+    keys = (SOURCE / "protocol" / "wire" / "api_key.rs").read_text()
+    properties = dict(re.findall(r"^    (\w+) = \d+, .*\[(.*)\];", keys, re.MULTILINE))
+    found = {
+        api: [listener for listener in ("broker", "controller") if listener in properties[api].split()]
+        for api in re.findall(r"^    row\(ApiKey::(\w+),", table, re.MULTILINE)
+    }
+    # Kafka's controllers list these two and fail on them, so there are no answers to compare with.
+    return found | {"DescribeDelegationToken": ["broker"], "DescribeUserScramCredentials": ["broker"]}
 
 
 def own(api: str, case: str) -> str:

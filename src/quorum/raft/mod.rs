@@ -1,8 +1,9 @@
 //! The metadata quorum (KRaft, KIP-595): one replicated log from which every node builds its image of the cluster.
 //!
-//! The pure part is [`machine::Machine`]: `step(event, now)` gives [`machine::step::Effect`]s. A node has one [`machine::role::Role`].
-//! The [`voters::VoterSet`] is written in the log itself (KIP-853) or fixed in the configuration. Epoch, leader and
-//! vote of a node are its [`quorum_state`], on the disk before a message that rests on them leaves.
+//! The pure part is [`machine::Machine`]: `step(event, now)` gives [`machine::step::Effect`]s. A node has one
+//! [`machine::role::Role`]. The [`voters::VoterSet`] is written in the log itself (KIP-853) or fixed in the
+//! configuration. Epoch, leader and vote of a node are its [`quorum_state`], on the disk before a message that rests on
+//! them leaves.
 //!
 //! The actor carries out the effects over [`crate::log::Log`]: all proposals that wait while one sync is under way are
 //! appended and synced together. The rest of the process holds a [`handle::Quorum`], which survives restarts of the
@@ -10,11 +11,11 @@
 //!
 //! # In which order to read
 //!
-//! 1. [`voters`] and [`machine::shape`]: the members, and the outline of a log (start, end, epochs), which is all that a
-//!    decision needs.
+//! 1. [`voters`] and [`machine::shape`]: the members, and the outline of a log (start, end, epochs), which is all that
+//!    a decision needs.
 //! 2. [`machine::step`]: events and effects, the whole interface of the machine on one page.
-//! 3. [`machine::role`], [`machine`], `elections`, `transitions` and `following`, and [`machine::leader`]; [`machine::history`], `changes` and
-//!    `membership` for voters that come and go.
+//! 3. [`machine::role`], [`machine`], `elections`, `transitions` and `following`, and [`machine::leader`];
+//!    [`machine::history`], `changes` and `membership` for voters that come and go.
 //! 4. [`store`]: the files; [`batch`], [`control`] and [`quorum_state`] are their contents. `repair` mends them before
 //!    they are opened: the log with `log_repair`, the latest snapshot with `snapshot_backup`. `configured` compares the
 //!    configured voters with those of the last life.
@@ -46,10 +47,10 @@
 //! The controller proposes it ([`Quorum::propose`]) in the epoch that it believes it leads, at the offset that it
 //! believes to be next: if either is wrong the whole decision rests on an outdated state, and is refused. The machine
 //! gives it its offset; the actor encodes it and gathers what else waits; one write wakes the followers' fetches, and
-//! one sync later the machine is told ([`machine::step::Event::Synced`]). When a majority has the record on its disks the high
-//! watermark passes it, and the proposal is answered. In the same order every subscriber is told of the committed
-//! batch: the controller itself, which applies it to its own state only now, and the broker's publisher, which makes
-//! images of it.
+//! one sync later the machine is told ([`machine::step::Event::Synced`]). When a majority has the record on its disks
+//! the high watermark passes it, and the proposal is answered. In the same order every subscriber is told of the
+//! committed batch: the controller itself, which applies it to its own state only now, and the broker's publisher,
+//! which makes images of it.
 //!
 //! # What must stay true
 //!

@@ -1,7 +1,7 @@
 //! The follower's side of replication: copies the partitions that other brokers lead.
 //!
-//! The leader's side is in `api::handlers::fetch` and `partition`: it answers the fetches, and learns from them how far each
-//! follower is.
+//! The leader's side is in `api::handlers::fetch` and `partition`: it answers the fetches, and learns from them how far
+//! each follower is.
 //!
 //! # In which order to read
 //!

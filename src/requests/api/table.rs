@@ -76,7 +76,8 @@ static TABLE: &[Row] = &[
     row(ApiKey::DescribeDelegationToken, |call, reader| simple(call, reader, handlers::delegation_tokens::describe)),
     row(ApiKey::DeleteGroups, |call, reader| simple(call, reader, handlers::delete_groups::handle)),
     row(ApiKey::ElectLeaders, |call, reader| simple(call, reader, handlers::elect_leaders::handle)),
-    row(ApiKey::IncrementalAlterConfigs, |call, reader| simple(call, reader, handlers::incremental_alter_configs::handle)),
+    row(ApiKey::IncrementalAlterConfigs, |call, reader|
+        simple(call, reader, handlers::incremental_alter_configs::handle)),
     row(ApiKey::AlterPartitionReassignments,
         |call, reader| simple(call, reader, handlers::alter_partition_reassignments::handle)),
     row(ApiKey::ListPartitionReassignments,
@@ -106,7 +107,8 @@ static TABLE: &[Row] = &[
     row(ApiKey::AllocateProducerIds, |call, reader| simple(call, reader, handlers::allocate_producer_ids::handle)),
     row(ApiKey::ControllerRegistration, |call, reader| simple(call, reader, handlers::controller_registration::handle)),
     row(ApiKey::AssignReplicasToDirs, |call, reader| simple(call, reader, handlers::assign_replicas_to_dirs::handle)),
-    row(ApiKey::ConsumerGroupHeartbeat, |call, reader| simple(call, reader, handlers::consumer_group_heartbeat::handle)),
+    row(ApiKey::ConsumerGroupHeartbeat, |call, reader|
+        simple(call, reader, handlers::consumer_group_heartbeat::handle)),
     row(ApiKey::ConsumerGroupDescribe, |call, reader| simple(call, reader, handlers::consumer_group_describe::handle)),
     row(ApiKey::StreamsGroupHeartbeat, |call, reader| simple(call, reader, handlers::streams_group_heartbeat::handle)),
     row(ApiKey::StreamsGroupDescribe, |call, reader| simple(call, reader, handlers::streams_group_describe::handle)),
@@ -126,7 +128,8 @@ static TABLE: &[Row] = &[
     row(ApiKey::ReadShareGroupStateSummary,
         |call, reader| simple(call, reader, handlers::share_group_state::handle::<ReadShareGroupStateSummaryRequest>)),
     row(ApiKey::ListConfigResources, |call, reader| simple(call, reader, handlers::list_config_resources::handle)),
-    row(ApiKey::DescribeTopicPartitions, |call, reader| simple(call, reader, handlers::describe_topic_partitions::handle)),
+    row(ApiKey::DescribeTopicPartitions, |call, reader|
+        simple(call, reader, handlers::describe_topic_partitions::handle)),
     row(ApiKey::ShareGroupHeartbeat, |call, reader| simple(call, reader, handlers::share_group_heartbeat::handle)),
     row(ApiKey::ShareGroupDescribe, |call, reader| simple(call, reader, handlers::share_group_describe::handle)),
     row(ApiKey::ShareFetch, handlers::share_fetch::handle),
@@ -137,7 +140,8 @@ static TABLE: &[Row] = &[
     row(ApiKey::UnregisterController, |call, reader| simple(call, reader, handlers::unregister_controller::handle)),
     row(ApiKey::DescribeShareGroupOffsets,
         |call, reader| simple(call, reader, handlers::describe_share_group_offsets::handle)),
-    row(ApiKey::AlterShareGroupOffsets, |call, reader| simple(call, reader, handlers::alter_share_group_offsets::handle)),
+    row(ApiKey::AlterShareGroupOffsets, |call, reader|
+        simple(call, reader, handlers::alter_share_group_offsets::handle)),
     row(ApiKey::DeleteShareGroupOffsets,
         |call, reader| simple(call, reader, handlers::delete_share_group_offsets::handle)),
 ];
