@@ -13,7 +13,7 @@
 //!
 //! * A record has one holder at most.
 //! * An acknowledgement is answered when the share coordinator has stored it. From then on nobody gets an accepted
-//!   record, whoever leads.
+//!   record, except from a leader that does not know yet that it was replaced.
 //! * In a new leader epoch members keep their records, unless another broker has had the state in between.
 //! * An event wakes one waiting request, not all.
 //! * The cost of a request follows the number of ranges in different states, not the number of records.
