@@ -17,7 +17,6 @@ from typing import Any
 from acl_cases import ADMIN, DENY, KINDS, OPERATIONS, SOURCE, Acl, cases, groups, own, permissions, served, settings
 from acl_requests import NOWHERE, OWN, OWNERS, TOPICS, Request, partitions, requests
 from messages import Connection, Fields
-
 from node import until
 
 # The first of these that an element of a response has is its name. All partitions have the number 0.

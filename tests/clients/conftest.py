@@ -5,7 +5,6 @@ import tempfile
 from collections.abc import Callable, Iterator
 
 import pytest
-
 from node import Node
 
 

@@ -21,7 +21,6 @@ from typing import Any
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from crash import Load
-
 from node import Node
 
 PARTITIONS = 2

@@ -9,7 +9,6 @@ import pytest
 from acl_cases import served, settings
 from acl_matrix import Matrix
 from acl_requests import NOWHERE, requests
-
 from node import Server, free_ports
 
 KAFKAS = Path(__file__).with_name("acl_matrix.txt")

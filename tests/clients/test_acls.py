@@ -16,7 +16,6 @@ from confluent_kafka.admin import (
     ResourcePatternType,
     ResourceType,
 )
-
 from node import Node, until
 
 SETTINGS = [

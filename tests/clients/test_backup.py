@@ -11,9 +11,8 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
-from test_transactions import read, send, transactional
-
 from node import Node, binary
+from test_transactions import read, send, transactional
 
 GROUP = "readers"
 

@@ -7,7 +7,6 @@ from pathlib import Path
 
 import pytest
 from kdc import REALM, Kdc, is_installed
-
 from node import Server, binary, free_ports
 
 pytestmark = pytest.mark.skipif(not is_installed(), reason="needs Debian's krb5-kdc, krb5-admin-server, krb5-user")

@@ -17,7 +17,6 @@ from typing import Any
 import pytest
 from confluent_kafka import Consumer, Producer
 from confluent_kafka.admin import AdminClient, NewTopic
-
 from node import Node, Process, binary, free_ports, until
 
 TOP = Path(__file__).parents[2]

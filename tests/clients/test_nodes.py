@@ -10,7 +10,6 @@ import pytest
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from kafka import KafkaProducer
-
 from node import Server, binary, free_ports, until
 
 STOP = Path(__file__).parents[2] / "scripts/kafka-server-stop.sh"

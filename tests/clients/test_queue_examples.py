@@ -14,7 +14,6 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-
 from node import Node, binary, until
 
 ROOT = Path(__file__).parents[2]

@@ -3,9 +3,8 @@
 import time
 
 from confluent_kafka import AcknowledgeType, Producer
-from test_share_groups import consumer, create, group, produce, take
-
 from node import Node
+from test_share_groups import consumer, create, group, produce, take
 
 
 def test_records_come_later(node: Node) -> None:

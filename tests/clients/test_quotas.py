@@ -16,7 +16,6 @@ from confluent_kafka.admin import (
     UserScramCredentialDeletion,
     UserScramCredentialUpsertion,
 )
-
 from node import Node, binary, until
 
 RATE = 200_000

@@ -10,7 +10,6 @@ import pytest
 from confluent_kafka import Consumer, KafkaError, KafkaException, Producer
 from confluent_kafka.admin import AdminClient
 from kafka import KafkaConsumer, KafkaProducer
-
 from node import Server, binary, free_ports
 
 ROOT = Path(__file__).parents[2]

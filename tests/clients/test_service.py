@@ -8,7 +8,6 @@ from pathlib import Path
 import crash
 import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
-
 from node import Node, until
 
 # A node alone has nobody to hand its partitions to: it only answers what it has received, and closes its logs.

@@ -13,7 +13,6 @@ from typing import Self
 import pytest
 from confluent_kafka import AcknowledgeType, KafkaException, Message, Producer, ShareConsumer
 from confluent_kafka.admin import AdminClient, NewTopic
-
 from node import Process, binary, overrides, until
 
 TOPIC, STATES, GROUP = "orders", "__share_group_state", "packers"

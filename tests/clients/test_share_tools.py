@@ -5,7 +5,6 @@ import re
 import subprocess
 
 import pytest
-
 from node import Node, binary
 
 TOPIC = "shared"

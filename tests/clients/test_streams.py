@@ -9,7 +9,6 @@ from typing import Any
 
 import pytest
 from messages import Connection, Fields
-
 from node import Node, until
 
 GROUP, SOURCE = "application", "lines"

@@ -16,7 +16,7 @@
 //!
 //! A repeated marker has no effect, because the partition has no open transaction of that producer any more. So the
 //! actor repeats every request with an unknown result. Before transaction version 2 the first marker could end the
-//! producer's next transaction, if it arrived after the second. So a [`Connection`](crate::client::Connection) takes
+//! producer's next transaction, if it arrived after the second. So a `Connection` takes
 //! back what is late.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};

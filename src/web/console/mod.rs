@@ -38,7 +38,7 @@
 //! | `message-send` | `topic`, [`partition`, `key`, `value`, `headers`] | `partition`, `offset` |
 //! | `groups` | | `groups` with type, state and coordinator |
 //! | `group` | `group` | its members, and its offsets by partition |
-//! | `group-reset` | `group`, [`topic`, `partition`], `to`, [`at`], `apply` | `offsets`: the old and the new ones |
+//! | `group-reset` | `group`, [`topic`, `partition`], `to`, \[`at`\], `apply` | `offsets`: the old and the new ones |
 //! | `group-delete` | `group` | |
 //! | `counters` | | `topics`: how many records each has had; `groups`: the lag of each, by topic; their `age` in ms |
 //! | `acls` | | `acls`, null without an authorizer |
