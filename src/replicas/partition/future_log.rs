@@ -312,6 +312,7 @@ pub(super) fn swap(
     logs.forget(from, &replica.name);
     *moving.source.lock() = Some(source.dir().to_path_buf());
     let (verifications, truncations) = (source.take_verifications(), source.truncations());
+    let epochs = source.view().epochs();
     drop((source, future));
     let mut log = open_moved(logs, replica, now)?;
     log.resume_verifications(verifications);
@@ -320,6 +321,9 @@ pub(super) fn swap(
     if log.log_end_offset() != end {
         let text = format!("the copy of {} ends elsewhere", replica.name);
         return Err(ApiError::new(ErrorCode::KafkaStorageError, text).into());
+    }
+    if let Err(error) = log.adopt_epochs(epochs) {
+        tracing::warn!(partition = %replica.name, %error, "a moved log takes its leader epochs from its batches");
     }
     log.set_high_watermark(committed);
     Ok((log, Swapped::Done))

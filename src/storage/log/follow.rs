@@ -5,6 +5,7 @@ use bytes::Bytes;
 
 use super::Log;
 use super::append::{Appended, PendingAppend, Size};
+use super::epochs::Epochs;
 use super::producers::Origin;
 use crate::encryption::is_encrypted;
 use crate::error::{ApiError, Error, ErrorCode};
@@ -48,6 +49,20 @@ impl Log {
             log_start_offset,
             duplicate: false,
         }))
+    }
+
+    /// Takes the leader epochs of the log that this one is a whole copy of. The batches of a compacted log do not show
+    /// where an epoch began, and a leader that places it too late lets a follower keep records of the one before.
+    ///
+    /// # Errors
+    /// The file of the epochs cannot be written.
+    pub fn adopt_epochs(&mut self, adopted: Epochs) -> Result<(), Error> {
+        let before = self.view.epochs();
+        if adopted == before {
+            return Ok(());
+        }
+        self.change_epochs(|epochs| *epochs = adopted);
+        self.store_epochs().inspect_err(|_| self.change_epochs(|epochs| *epochs = before))
     }
 
     /// Adds a leader's batches to the buffer, and gives the offset of the first.

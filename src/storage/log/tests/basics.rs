@@ -515,3 +515,24 @@ fn the_epoch_of_a_leader_that_never_wrote_ends_where_the_next_begins() {
     assert_eq!(log.view().end_offset_for_epoch(EPOCH + 2), Some((EPOCH, 3)));
     assert_eq!(log.view().end_offset_for_epoch(EPOCH + 5), None);
 }
+
+#[test]
+fn a_copy_of_a_compacted_log_keeps_the_starts_of_its_epochs() {
+    let (files, other) = (memory(), memory());
+    let (mut source, mut copy) = (open(&files, small()), open(&other, small()));
+    for (offset, epoch) in [(0_i64, 0_i32), (1, 1), (2, 1)] {
+        let mut bytes = batch(1, 10, NOW).to_vec();
+        bytes[..8].copy_from_slice(&offset.to_be_bytes());
+        bytes[12..16].copy_from_slice(&epoch.to_be_bytes());
+        let bytes = Bytes::from(bytes);
+        source.append_as_follower(&bytes, 1, NOW).unwrap();
+        // Compaction has removed the first batch of epoch 1 when the copy comes to it.
+        if offset != 1 {
+            copy.append_as_follower(&bytes, 1, NOW).unwrap();
+        }
+    }
+    assert_ne!(copy.view().epochs(), source.view().epochs());
+    copy.adopt_epochs(source.view().epochs()).unwrap();
+    assert_eq!(copy.view().epochs(), source.view().epochs());
+    assert_eq!(crate::log::epochs::read(&other, dir()).unwrap(), source.view().epochs());
+}
