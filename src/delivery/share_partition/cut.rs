@@ -33,13 +33,17 @@ pub(super) fn cut_at(
 }
 
 /// Forgets the records from `end` on, also in the share coordinator. Returns the rest of the state, and the changes
-/// that the share coordinator must be told again.
+/// that the share coordinator must be told again. Fails with `NOT_LEADER_OR_FOLLOWER` if another broker may lead.
 pub(super) async fn cut(
     node: &Surroundings,
     group: &str,
     replica: &Replica,
     (mut stored, end): (PartitionResult, Offset),
 ) -> Result<(PartitionResult, Vec<StateBatch>), ErrorCode> {
+    // The log of a replaced leader ends early too, and the share coordinator takes a new beginning from anybody.
+    if !replica.still_leads().await {
+        return Err(ErrorCode::NotLeaderOrFollower);
+    }
     tracing::warn!(%group, partition = %replica.name, end, "a share group goes back to where the log was cut");
     stored.start_offset = stored.start_offset.min(end);
     stored.state_batches.retain(|batch| batch.first_offset < end);

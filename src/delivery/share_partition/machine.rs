@@ -108,6 +108,20 @@ impl Machine {
         count
     }
 
+    /// Whether a stored state is done with a record that a member holds here, or may still get.
+    pub(super) fn is_behind(&self, start: Offset, stored: &[StoredBatch]) -> bool {
+        let is_open = |(_, run): (Span, &Run)| {
+            matches!(run.state, State::Available | State::Resting(_) | State::Acquired(_))
+        };
+        let done = stored
+            .iter()
+            .filter(|batch| state_of(batch.delivery_state) != Some(State::Available))
+            .map(|batch| Span::new(batch.first_offset, batch.last_offset));
+        done.chain([Span::new(self.start, start.saturating_sub(1))])
+            .filter(|records| !records.is_empty())
+            .any(|records| records.last >= self.next || self.runs.overlapping(records).any(is_open))
+    }
+
     /// How many records of the partition are done, before the start and behind it.
     pub(super) const fn done(&self) -> i64 {
         self.start + self.runs.complete()

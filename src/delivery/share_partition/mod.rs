@@ -15,6 +15,7 @@
 //! * An acknowledgement is answered when the share coordinator has stored it. From then on nobody gets an accepted
 //!   record, except from a leader that does not know yet that it was replaced.
 //! * In a new leader epoch members keep their records, unless another broker has had the state in between.
+//! * A leader gives no records before it has fenced all other brokers that have led before it.
 //! * An event wakes one waiting request, not all.
 //! * The cost of a request follows the number of ranges in different states, not the number of records.
 

@@ -43,7 +43,8 @@ pub(super) async fn open(
 ) -> Result<Arc<SharePartition>, ErrorCode> {
     if let Some(former) = former.filter(|former| !former.has_ended()) {
         // After an unclean election the share coordinator must learn of this leader: see `older_state`.
-        let must_read = former.leader_epoch != leader_epoch && replica.is_unclean(leader_epoch);
+        let must_read = former.read_in.load(Ordering::Acquire) != leader_epoch
+            && replica.is_unclean(leader_epoch);
         if !must_read && may_go_on(&former, leader_epoch).await? {
             former.go_on(leader_epoch);
             return Ok(former);
@@ -73,7 +74,7 @@ pub(super) async fn open(
         group: group.into(),
         replica,
         view,
-        leader_epoch,
+        read_in: leader_epoch.into(),
         state_epoch: stored.state_epoch,
         node: node.clone(),
         settings,
@@ -93,7 +94,8 @@ pub(super) async fn open(
     Ok(partition)
 }
 
-/// Whether nobody else has had the state of the share partition since this broker has read it.
+/// Whether nobody else has had the state of the share partition since this broker has read it, and no earlier leader
+/// can get it any more.
 async fn may_go_on(former: &SharePartition, leader_epoch: LeaderEpoch) -> Result<bool, ErrorCode> {
     // A change of the leader begins a new epoch. So there was no other one between two that follow each other.
     if former.valid_in.load(Ordering::Acquire).checked_add(1) == Some(leader_epoch) {
@@ -113,8 +115,25 @@ async fn may_go_on(former: &SharePartition, leader_epoch: LeaderEpoch) -> Result
     let now = former.state.lock().writes.stored;
     let is_same = (before.start..=now.start).contains(&found.start_offset)
         || former.is_busy() && found.start_offset >= before.start;
-    let is_fenced = found.leader_epoch > former.leader_epoch;
-    Ok(is_same && !is_fenced && found.state_epoch == former.state_epoch)
+    let is_fenced = found.leader_epoch > former.read_in.load(Ordering::Acquire);
+    if !is_same || is_fenced || found.state_epoch != former.state_epoch {
+        return Ok(false);
+    }
+    let has_no_gap = leader_epoch.saturating_sub(former.last_epoch()) <= 1;
+    Ok(has_no_gap || fence_others(former, leader_epoch).await?)
+}
+
+/// Fences the leaders between `former` and this one. Such a leader may be cut off, and read the state much later. It
+/// would fence this one, and take the state back to the end of its own log. False if it has just done something.
+async fn fence_others(
+    former: &SharePartition,
+    leader_epoch: LeaderEpoch,
+) -> Result<bool, ErrorCode> {
+    let stored = read(&former.node, &former.group, &former.replica, leader_epoch).await?;
+    former.read_in.store(leader_epoch, Ordering::Release);
+    let is_behind =
+        former.state.lock().machine.is_behind(stored.start_offset, &stored.state_batches);
+    Ok(stored.state_epoch == former.state_epoch && !is_behind)
 }
 
 /// The epoch of the state in the share coordinator, if this leader began by an unclean election and has not read it

@@ -33,9 +33,9 @@ pub struct SharePartition {
     pub(super) replica: Arc<Replica>,
     /// The view of its log, which is the same object even if the log is opened again.
     pub(super) view: Arc<PartitionView>,
-    /// The leader epoch in which the state was read from the share coordinator. Whoever reads it in a later one fences
-    /// this share partition.
-    pub(super) leader_epoch: LeaderEpoch,
+    /// The leader epoch in which the state was last read from the share coordinator. Whoever reads it in a later one
+    /// fences this share partition.
+    pub(super) read_in: AtomicI32,
     /// The epoch of the state in the share coordinator. Whoever sets the group's offsets begins a new one.
     pub(super) state_epoch: i32,
     pub(super) node: Arc<Surroundings>,

@@ -7,6 +7,7 @@
 
 use std::future::Future;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
@@ -182,7 +183,7 @@ impl SharePartition {
         let partition = PartitionData {
             partition: self.replica.id.partition,
             state_epoch: self.state_epoch,
-            leader_epoch: self.leader_epoch,
+            leader_epoch: self.read_in.load(Ordering::Acquire),
             start_offset: machine.start,
             delivery_complete_count: i32::try_from(machine.runs.complete()).unwrap_or(i32::MAX),
             state_batches: joined(writes.iter().flat_map(|write| &write.changes)),

@@ -450,3 +450,40 @@ fn records_in_the_place_of_lost_ones_are_delivered_by_a_former_leader() {
         assert_eq!(fetch(&next, "ben"), Some((0, 9)));
     });
 }
+
+/// The leader of epoch 1 was cut off before any member asked it, and gets its first request much later.
+#[test]
+fn a_leader_that_goes_on_fences_those_in_between() {
+    actix_rt::System::new().block_on(async {
+        let (replica, _partition) = running().await;
+        let node = node(&replica).await;
+        let former = open(&node, GROUP, replica.clone(), 0, None).await.expect("there is a state");
+        assert_eq!(fetch(&former, "amy"), Some((0, 9)));
+        elect(&replica, 1, 2);
+        let next = open(&node, GROUP, replica, 2, Some(former.clone())).await.expect("a state");
+        assert!(Arc::ptr_eq(&former, &next));
+        let (replaced, _other) = running().await;
+        elect(&replaced, 1, 1);
+        let late = open(&node, GROUP, replaced, 1, None).await;
+        assert_eq!(late.err(), Some(ErrorCode::NotLeaderOrFollower));
+        assert_eq!(next.acknowledge("amy", &[acknowledgement(0, 9, 1)]).await, Ok(()));
+    });
+}
+
+/// Another leader accepts a record just before it is fenced: one that a member holds here, or one that nobody has had.
+#[test]
+fn a_leader_does_not_go_on_behind_the_stored_state() {
+    actix_rt::System::new().block_on(async {
+        for accepted in [5, 15] {
+            let (replica, _partition) = running().await;
+            let node = node(&replica).await;
+            let former = open(&node, GROUP, replica.clone(), 0, None).await.expect("a state");
+            assert_eq!(fetch(&former, "amy"), Some((0, 9)));
+            accept(&node, &replica, &[accepted]).await;
+            elect(&replica, 1, 2);
+            let next = open(&node, GROUP, replica, 2, Some(former.clone())).await.expect("a state");
+            assert!(former.has_ended());
+            assert_eq!(next.available(accepted, accepted), 0);
+        }
+    });
+}
