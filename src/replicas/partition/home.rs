@@ -23,6 +23,17 @@ pub(super) enum Home {
     Any,
     /// None: the replica may have had records, and its log is not there.
     Missing,
+    /// None for now: nothing shows that the replica ever had a log, but one may be in a directory that has failed.
+    Unknown,
+}
+
+/// The id that the metadata gets for a replica whose home is [`Home::Unknown`], on a node with `dirs` log directories.
+/// No directory has it, so the replica counts as offline. Unlike `LOST`, it does not tell later starts that there was a
+/// log: they would wait for ever for one that was never made.
+pub(super) fn unknown_directory(dirs: usize) -> Uuid {
+    let mut bytes = *b"vltava-unknown-0";
+    bytes[15] = u8::try_from(dirs).unwrap_or(u8::MAX);
+    Uuid::from_bytes(bytes)
 }
 
 impl PartitionManager {
@@ -36,15 +47,44 @@ impl PartitionManager {
         let directory = registration.directory(self.spec.node_id);
         let named = directory.filter(|directory| !is_reserved(directory));
         let working = named.and_then(|named| self.working_dir(named));
-        let is_directory_gone =
-            directory == Some(DIRECTORY_LOST) || named.is_some() && working.is_none();
+        let usual = working.map_or(Home::Any, Home::Named);
         // A log that was found counts wherever it is: a move was interrupted, or an operator has moved it.
-        let is_missing = !self.has_found(name, id)
-            && (is_directory_gone || self.may_have_had_log(name, id, registration));
-        match is_missing {
-            true => Home::Missing,
-            false => working.map_or(Home::Any, Home::Named),
+        if self.has_found(name, id) {
+            return usual;
         }
+        let is_directory_gone = match named {
+            // The log may have been on a disk that was replaced since.
+            Some(named) if self.is_unknown_directory(named) => self.has_blank_directory(),
+            Some(_) => working.is_none(),
+            None => directory == Some(DIRECTORY_LOST),
+        };
+        // Replicas that come after the first image are new.
+        let is_old = !self.has_started;
+        if is_directory_gone || is_old && self.has_trace_of_log(name, id, registration) {
+            return Home::Missing;
+        }
+        match is_old && self.misses_directories() {
+            // The replica is older than the directories in the metadata.
+            true if directory == Some(DIRECTORY_MIGRATING) => Home::Missing,
+            true => Home::Unknown,
+            false => usual,
+        }
+    }
+
+    /// Whether this is the [`unknown_directory`] of a node with as many log directories as this one has now.
+    pub(super) fn is_unknown_directory(&self, directory: Uuid) -> bool {
+        directory == unknown_directory(self.spec.logs.dirs().len())
+    }
+
+    /// Whether a working directory of `log.dirs` had no partition at the start, as a new disk has none.
+    fn has_blank_directory(&self) -> bool {
+        let (logs, own) = (&self.spec.logs, self.spec.config.load().log_dirs());
+        let mut dirs = logs.dirs().iter().enumerate();
+        dirs.any(|(at, dir)| {
+            !dir.is_offline()
+                && !self.places.has_found_any(at)
+                && own.iter().any(|one| one == dir.path())
+        })
     }
 
     /// The index of the log directory with this id, if it works.
@@ -54,17 +94,13 @@ impl PartitionManager {
         found.filter(|at| logs.is_working(*at))
     }
 
-    /// Whether an earlier process may have had a log that was not found, whatever directory the metadata names.
-    fn may_have_had_log(
+    /// Whether an earlier process has left a trace of a log that was not found, whatever directory the metadata names.
+    fn has_trace_of_log(
         &self,
         name: &TopicPartition,
         id: TopicIdPartition,
         registration: &PartitionRegistration,
     ) -> bool {
-        // Replicas that come after the first image are new.
-        if self.has_started {
-            return false;
-        }
         let logs = &self.spec.logs;
         // The metadata names the directory of a copy shortly before the copy takes over.
         let has_copy = self.places.copy_path(name).is_some_and(|path| {
@@ -73,7 +109,7 @@ impl PartitionManager {
         });
         // Somebody has removed the partition's directory. A single replica may be emptied in that way.
         let was_removed = registration.replicas.len() > 1 && logs.has_vanished(name);
-        self.misses_directories() || has_copy || was_removed
+        has_copy || was_removed
     }
 
     fn has_found(&self, name: &TopicPartition, id: TopicIdPartition) -> bool {

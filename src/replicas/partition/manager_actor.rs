@@ -112,6 +112,8 @@ pub struct PartitionManager {
     /// The partitions whose replica was replaced because its log was unusable. That is done once for each: if the new
     /// log fails too, the cause is not the log.
     pub(super) replaced: HashSet<TopicIdPartition>,
+    /// The replicas that have started with [`Home::Unknown`].
+    pub(super) unknown: HashSet<TopicIdPartition>,
     /// The number of failures of logs when the manager last looked.
     log_failures: u64,
     pub(super) watch: DeathWatch,
@@ -134,6 +136,7 @@ impl PartitionManager {
             started: Vec::new(),
             late: Vec::new(),
             replaced: HashSet::new(),
+            unknown: HashSet::new(),
             log_failures: 0,
             watch,
         }
@@ -334,14 +337,16 @@ impl PartitionManager {
         // With `unclean.leader.election.enable`, a replica may even lead without its records.
         let gives_up =
             replica.settings().config.unclean_leader_election_enable && !self.misses_directories();
-        let wanted = match self.home(&replica.name, replica.id, registration) {
+        let home = self.home(&replica.name, replica.id, registration);
+        let wanted = match home {
             Home::Named(log_dir) => Some(log_dir),
             Home::Any => None,
             Home::Missing if gives_up || self.may_copy(image, registration) => None,
-            Home::Missing => {
+            Home::Missing | Home::Unknown => {
                 tracing::error!(partition = %replica.name, "its log directory is not there: it is offline until other \
                     replicas have all records, or unclean.leader.election.enable is set");
                 replica.set_homeless();
+                self.unknown.extend((home == Home::Unknown).then_some(replica.id));
                 Some(0)
             }
         };
@@ -380,6 +385,7 @@ impl PartitionManager {
     /// Removes a replica from the table, ends its actor, and renames its directory, which is removed later.
     fn remove(&mut self, replica: &Arc<Replica>) {
         self.spec.table.change(|table| table.remove(replica));
+        self.unknown.remove(&replica.id);
         // A later topic of the same name may use another log directory.
         let copy = self.places.forget(&replica.name, replica.log_dir());
         self.remove_dirs(copy.into_iter().collect());

@@ -7,6 +7,7 @@
 use actix::Message;
 use tokio::sync::oneshot;
 
+use super::home::unknown_directory;
 use super::manager_actor::PartitionManager;
 use super::replica::Replica;
 use super::table::PartitionTable;
@@ -69,7 +70,7 @@ impl PartitionManager {
     pub(super) fn report_directory(&self, replica: &Replica, registration: &PartitionRegistration) {
         let named = registration.directory(self.spec.node_id);
         let directory = match replica.is_offline() {
-            true => self.must_report_loss(replica, registration).then_some(DIRECTORY_LOST),
+            true => self.must_report_loss(replica, registration).then(|| self.lost_in(replica)),
             false => directory_to_report(&self.spec.table, &self.spec.logs, replica)
                 .filter(|directory| named != Some(*directory)),
         };
@@ -77,6 +78,18 @@ impl PartitionManager {
             // If the queue is full, the next comparison finds the difference again.
             let _ = self.spec.placed.try_send(Placed { id: replica.id, directory });
         }
+    }
+
+    /// The directory to report for an offline replica. `LOST` says that there was a log, and later starts wait for it.
+    /// But it may never have been made, and then the replica must go on when its disks are back.
+    fn lost_in(&self, replica: &Replica) -> Uuid {
+        let (logs, at) = (&self.spec.logs, replica.log_dir());
+        if self.unknown.contains(&replica.id) {
+            return unknown_directory(logs.dirs().len());
+        }
+        let is_disk_failure =
+            !replica.is_homeless() && !replica.is_log_unusable() && !logs.is_working(at);
+        logs.directory_id(at).filter(|_| is_disk_failure).unwrap_or(DIRECTORY_LOST)
     }
 
     /// Whether the controller has to act on an offline replica. It learns of failed directories by heartbeats.
@@ -88,8 +101,11 @@ impl PartitionManager {
         let is_for_good =
             replica.is_log_unusable() || replica.is_homeless() && !self.misses_directories();
         let counts_as_working = is_reserved(&named) || self.working_dir(named).is_some();
+        // Without this, the next start would take a new disk that has got partitions by then for the old one.
+        let is_known_now = is_for_good && self.is_unknown_directory(named);
         // The first report takes it out of the in-sync set, perhaps into the eligible one. It is not replaced there.
         is_for_good && registration.is_eligible_beside_leader(me)
-            || named != DIRECTORY_LOST && (counts_as_working || replica.is_log_unusable())
+            || named != DIRECTORY_LOST
+                && (counts_as_working || is_known_now || replica.is_log_unusable())
     }
 }

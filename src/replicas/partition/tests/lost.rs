@@ -54,8 +54,16 @@ pub(super) async fn started(
     image: Image,
     replica: &Replica,
 ) -> (Arc<Replica>, actix::Addr<Supervisor>) {
-    let (table, handle) = (Arc::new(PartitionTable::default()), Handle::default());
-    let spec = manager_spec(&table, logs);
+    started_by(manager_spec(&Arc::default(), logs), image, replica).await
+}
+
+/// The same for a manager of these parts.
+pub(super) async fn started_by(
+    spec: ManagerSpec,
+    image: Image,
+    replica: &Replica,
+) -> (Arc<Replica>, actix::Addr<Supervisor>) {
+    let (table, handle) = (spec.table.clone(), Handle::default());
     let make = move |watch| PartitionManager::new(spec.clone(), watch);
     let top = Supervisor::new("partitions", Intensity::per_minute(0), Clock::System)
         .child(Child::new("manager", 16, &handle, make))

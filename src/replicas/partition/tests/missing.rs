@@ -2,10 +2,11 @@
 
 use parking_lot::Mutex;
 
+use super::super::home::unknown_directory;
 use super::super::manager_actor::ManagerSpec;
 use super::super::manager_actor::PartitionManager;
 use super::super::reports::Placed;
-use super::lost::{image, manager_spec, started};
+use super::lost::{image, manager_spec, started, started_by};
 use super::*;
 use crate::metadata::Image;
 use crate::metadata::topics::{DIRECTORY_LOST, DIRECTORY_UNASSIGNED};
@@ -120,6 +121,69 @@ fn a_loss_is_reported_until_the_replica_is_neither_in_sync_nor_eligible() {
         });
         assert_eq!(*reports.lock(), vec![DIRECTORY_LOST; count], "{directory}, leader {leader}");
     }
+}
+
+/// Starts node 1 as the only one in sync, with `named` in the metadata. Gives whether the replica is offline, and the
+/// directory that is reported for it then.
+async fn start_with(files: &MemoryFiles, has_failed: bool, named: Uuid) -> (bool, Option<Uuid>) {
+    let Fixture { logs, replica } = Fixture::new(files.after_kill());
+    if has_failed {
+        logs.dirs()[1].set_offline(&"a test");
+    }
+    let image = changed(&replica, |partition| {
+        (partition.isr, partition.leader, partition.directories[0]) = (vec![1], 1, named);
+    });
+    let (placed, reports) = reports();
+    let spec = ManagerSpec { placed, ..manager_spec(&Arc::default(), Arc::new(logs)) };
+    let (found, _top) = started_by(spec, image, &replica).await;
+    let reported = reports.lock().first().copied();
+    (found.is_offline(), reported)
+}
+
+/// The node died before it learned of a new topic, and starts without one of its disks.
+#[test]
+fn a_log_that_was_never_made_is_not_waited_for_when_the_disk_is_back() {
+    System::new().block_on(async {
+        let files = MemoryFiles::new();
+        let logs = Fixture::new(files.clone()).logs;
+        let add_other_log = |log_dir: usize| {
+            let other = replica_of(1 + i32::try_from(log_dir).unwrap());
+            other.set_log_dir(log_dir);
+            drop(open_moved(&logs, &other, NOW).unwrap());
+        };
+        add_other_log(0);
+        let unknown = unknown_directory(2);
+        assert_eq!(start_with(&files, true, DIRECTORY_UNASSIGNED).await, (true, Some(unknown)));
+        assert_eq!(start_with(&files, true, unknown).await, (true, None));
+        let with_new_disk = start_with(&files, false, unknown).await;
+        assert_eq!(with_new_disk, (true, Some(DIRECTORY_LOST)));
+        add_other_log(1);
+        assert!(!start_with(&files, false, unknown).await.0, "the old disk has no such log");
+        assert!(start_with(&files, false, unknown_directory(3)).await.0, "a disk was given up");
+        assert!(start_with(&files, false, DIRECTORY_LOST).await.0);
+    });
+}
+
+/// The disk may have failed before the log was made. With its id, the next start knows where to look.
+#[test]
+fn a_new_replica_on_a_disk_that_fails_is_reported_with_that_disk() {
+    let (files, id) = (MemoryFiles::new(), Uuid::from_bytes([9; 16]));
+    files.create_dir(Path::new("/one")).unwrap();
+    let properties = format!("version=1\nnode.id=1\ncluster.id={id}\ndirectory.id={id}\n");
+    let file = files.create(Path::new("/one/meta.properties")).unwrap();
+    file.write_at(properties.as_bytes(), 0).unwrap();
+    let (Fixture { logs, replica }, (placed, reports)) = (Fixture::new(files), reports());
+    let table = Arc::new(PartitionTable::default());
+    table.change(|table| table.insert(replica.clone()));
+    let image = complete(&replica);
+    replica.update(1, 0, image.topics.partition_by_id(replica.id.topic_id, 0).unwrap());
+    logs.dirs()[0].set_offline(&"a test");
+    replica.set_offline();
+    System::new().block_on(async {
+        let spec = ManagerSpec { placed, ..manager_spec(&table, Arc::new(logs)) };
+        PartitionManager::new(spec, DeathWatch::nobody()).report_directories(&image);
+    });
+    assert_eq!(*reports.lock(), [id]);
 }
 
 #[test]
