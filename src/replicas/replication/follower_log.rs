@@ -98,6 +98,9 @@ pub fn carry_out(
                 // The gap itself may lie before the log's start by now.
                 log.accept_gap();
             }
+            if is_expected && has_unproven_tail(log, &records, leader, leader_epoch) {
+                return cut_unproven_tail(log, now);
+            }
             if is_expected && !records.is_empty() {
                 // On a full disk, only deleted records make room for these.
                 append(log, &records, leader_epoch, now)
@@ -117,6 +120,39 @@ pub fn carry_out(
         Task::Realign(leader) => realign(log, before.end, leader, leader_epoch, now)?,
     }
     Ok(position(log))
+}
+
+/// Whether the uncommitted records of this log may differ from the leader's, though the leader has found no difference.
+///
+/// A leader that has copied a compacted log, or recovered one, takes the start of each epoch from the first batch that
+/// compaction has left. That is too late, and so the epoch before seems to include records that it never had.
+/// Compaction removes only committed records. So this concerns only a follower that lacks some, and cannot be elected.
+fn has_unproven_tail(
+    log: &Log,
+    records: &Bytes,
+    leader: LeaderOffsets,
+    leader_epoch: LeaderEpoch,
+) -> bool {
+    let end = log.log_end_offset();
+    let is_behind = log.view().high_watermark() < end && end < leader.high_watermark;
+    if !is_behind || !log.settings().compact {
+        return false;
+    }
+    // A later batch of the same epoch shows that the leader has had all of this one.
+    let first = split(records).next().and_then(Result::ok);
+    let next_epoch = first.map_or(leader_epoch, |batch| batch.header().partition_leader_epoch);
+    next_epoch != last_epoch(log, end)
+}
+
+/// Cuts the log at its high watermark. The leader sends the rest again.
+fn cut_unproven_tail(log: &mut Log, now: Millis) -> Result<Position, Error> {
+    let offset = log.view().high_watermark();
+    tracing::info!(partition = %log.topic_partition(), offset, end = log.log_end_offset(),
+        "the uncommitted records of a compacted log are copied again");
+    match cut(log, offset, now) {
+        Err(Error::Corrupt(_)) if !log.is_failed() => cut_last_segment(log, now),
+        done => done.map(|()| position(log)),
+    }
 }
 
 /// Goes on with the repair of a damaged segment. Nothing is cut: an error ends the repair, and the next fetch compares
@@ -401,6 +437,20 @@ mod tests {
         let diverging = Task::Truncate(EpochEnd { epoch: 4, end: 2 });
         let done = carry_out(&mut log, diverging, 7, 0).unwrap();
         assert_eq!((done.end, done.epoch), (2, 4), "the same fetch would follow for ever");
+    }
+
+    #[test]
+    fn a_compacted_log_keeps_its_end_if_it_may_be_elected_or_its_epoch_goes_on() {
+        for (epoch, high_watermark, end) in [(5, 2, 4), (4, 4, 4), (5, 4, 0)] {
+            let mut log = open(&MemoryFiles::new());
+            log.update_config(Arc::new(LogSettings { compact: true, ..LogSettings::default() }));
+            log.append_as_follower(&pair(0), 4, 0).unwrap();
+            let mut batch = BatchBuilder::new().base_offset(2).partition_leader_epoch(epoch);
+            (0..2).for_each(|_| batch.append(0, None, None));
+            let (after, leader) = (position(&log), LeaderOffsets { start: 0, high_watermark });
+            let answer = Task::Append { after, records: batch.build(), leader };
+            assert_eq!(carry_out(&mut log, answer, 5, 0).unwrap().end, end, "epoch {epoch}");
+        }
     }
 
     #[test]

@@ -268,6 +268,31 @@ fn an_epoch_that_never_was_is_cut_off() {
     assert!(cluster.records(0) == cluster.records(1), "{}", cluster.describe(1));
 }
 
+/// The leader has copied a compacted log, so its epoch 2 seems to begin at offset 4 and not at 2.
+#[test]
+fn uncommitted_records_do_not_stay_in_a_gap_that_compaction_has_left() {
+    // The follower's log ends in the gap, at its end, and behind it.
+    for end in 3..6 {
+        let mut cluster = Cluster::new();
+        let tail = (0..end).map(|offset| (offset, 1)).collect();
+        for (at, batches) in [vec![(0, 1), (1, 1), (4, 2), (5, 2)], tail].into_iter().enumerate() {
+            let log = &mut cluster.brokers[at].log;
+            log.update_config(Arc::new(LogSettings { compact: true, ..LogSettings::default() }));
+            for (offset, epoch) in batches {
+                let mut batch =
+                    BatchBuilder::new().base_offset(offset).partition_leader_epoch(epoch);
+                batch.append(0, Some(b"key"), None);
+                log.append_as_follower(&batch.build(), NONE, 0).unwrap();
+            }
+            log.set_high_watermark([6, 2][at]);
+        }
+        cluster.epoch = 2;
+        cluster.elect(0);
+        cluster.settle();
+        assert!(cluster.records(0) == cluster.records(1), "{}", cluster.describe(1));
+    }
+}
+
 #[test]
 fn records_that_a_power_loss_has_taken_are_copied_again() {
     let mut cluster = Cluster::new();

@@ -20,7 +20,7 @@
 //! * Records are appended only at the position for which they were fetched. The leader has compared both logs up to
 //!   there, by the epoch of the last record (KIP-595).
 //! * A log is only cut because the leader's log differs, or because it is damaged, cannot be repaired, and others have
-//!   the records.
+//!   the records. The uncommitted end of a compacted log is also cut if others have committed more without it.
 //! * Each fetch tells the leader which records this node has, and brings the replica in sync. So after any failure of a
 //!   log or a log directory the logs are asked again where they end.
 //! * The high watermark of a follower never goes back, except with the log's end.
