@@ -94,6 +94,8 @@ pub(super) struct Evidence {
 struct State {
     /// Whether the file was read.
     is_loaded: bool,
+    /// Whether there was no file, and nobody has looked whether one is missing.
+    is_assumed: bool,
     /// By their last offsets.
     entries: Arc<Vec<AbortedTxn>>,
     /// How many of the first entries are from the file, as long as it was not compared with the batches.
@@ -187,6 +189,8 @@ pub(super) struct TxnIndex {
     state: RwLock<State>,
     /// Whether the file was changed since the last sync, or is to be changed.
     dirty: AtomicBool,
+    /// Whether the absence of a file is not believed.
+    is_suspected: AtomicBool,
 }
 
 impl TxnIndex {
@@ -205,12 +209,15 @@ impl TxnIndex {
         self.state.read().is_loaded
     }
 
-    /// Takes the content of the file, unless another thread was faster. Without a file there is nothing to compare.
+    /// Takes the content of the file, unless another thread was faster. Without a file nothing is compared, unless
+    /// somebody calls [`TxnIndex::suspect`].
     pub(super) fn load(&self, bytes: Option<&[u8]>) {
         let mut state = self.state.write();
-        if !std::mem::replace(&mut state.is_loaded, true)
-            && let Some(bytes) = bytes
-        {
+        if std::mem::replace(&mut state.is_loaded, true) {
+            return;
+        }
+        state.is_assumed = bytes.is_none();
+        if let Some(bytes) = bytes {
             state.entries = Arc::new(parse(bytes));
             state.stored = state.entries.len();
             state.unchecked = Some(state.stored);
@@ -218,16 +225,26 @@ impl TxnIndex {
         }
     }
 
+    /// Has the next reader look at the batches if there was no file. Never waits.
+    pub(super) fn suspect(&self) {
+        self.is_suspected.store(true, Ordering::Release);
+    }
+
+    fn is_right(&self, state: &State) -> bool {
+        let may_be_lost = state.is_assumed && self.is_suspected.load(Ordering::Acquire);
+        state.unchecked.is_none() && !may_be_lost
+    }
+
     /// All entries, if they are known to be right and nobody is changing the file. Never waits.
     pub(super) fn known(&self) -> Option<Arc<Vec<AbortedTxn>>> {
         let state = self.state.try_read()?;
-        (state.is_loaded && state.unchecked.is_none()).then(|| state.entries.clone())
+        (state.is_loaded && self.is_right(&state)).then(|| state.entries.clone())
     }
 
     /// All entries, if they are known to be right. Otherwise the number of truncations, for [`TxnIndex::correct`].
     pub(super) fn checked(&self) -> Result<Arc<Vec<AbortedTxn>>, u64> {
         let state = self.state.read();
-        if state.unchecked.is_none() { Ok(state.entries.clone()) } else { Err(state.truncations) }
+        if self.is_right(&state) { Ok(state.entries.clone()) } else { Err(state.truncations) }
     }
 
     /// Whether the batches would change no entry.
@@ -251,7 +268,7 @@ impl TxnIndex {
         }
         let entries = state.corrected(evidence);
         state.splice(0, &entries);
-        state.unchecked = None;
+        (state.unchecked, state.is_assumed) = (None, false);
         let Some(path) = path.filter(|_| !state.is_stored()) else { return };
         tracing::info!(path = %path.display(), "rebuilding the index of aborted transactions from the batches");
         match replace(files, path, &encode(&entries), Durability::All) {

@@ -13,7 +13,7 @@
 //! beforehand that a file will be read.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
@@ -31,12 +31,23 @@ pub(super) struct Verified {
     cold_end: AtomicU64,
     /// The checked parts below `cold_end`, in order and without overlap.
     checked: Mutex<Vec<(u64, u64)>>,
+    /// Whether a check has met a batch of a transaction.
+    has_transactions: AtomicBool,
 }
 
 impl Verified {
     /// A segment that was found with `cold_end` bytes.
     pub(super) fn cold(cold_end: u64) -> Self {
-        Self { cold_end: AtomicU64::new(cold_end), checked: Mutex::default() }
+        Self {
+            cold_end: AtomicU64::new(cold_end),
+            checked: Mutex::default(),
+            has_transactions: false.into(),
+        }
+    }
+
+    /// Whether the checked parts have records of transactions.
+    pub(super) fn has_transactions(&self) -> bool {
+        self.has_transactions.load(Ordering::Acquire)
     }
 
     /// Whether there are unchecked bytes.
@@ -182,6 +193,9 @@ impl Segment {
             return Err(Bad::Order(found.header.last_offset()));
         }
         scanner.batch(found)?.check_crc()?;
+        if found.header.is_transactional() {
+            self.verified().has_transactions.store(true, Ordering::Release);
+        }
         if is_encrypted(&found.header) {
             // Otherwise a log that has lost its file of data keys would serve the encrypted bytes.
             self.place().data_keys.found();

@@ -99,6 +99,9 @@ impl Work {
         let (from, end) = (candidate.first_dirty, candidate.first_uncleanable);
         let keys_max = u64::try_from(end - from).unwrap_or(0);
         let map = OffsetMap::new(keys_max, limits.map_bytes, limits.load_factor);
+        // With a lost index of aborted transactions, their records would replace committed ones.
+        let segments = basis.view.segments();
+        segments.iter().filter(|one| one.base_offset() < end).for_each(|one| one.suspect_no_file());
         let transactions = Transactions::new(basis.view.aborted_transactions(from, end)?);
         let mut work = Self {
             basis,

@@ -51,6 +51,16 @@ impl Segment {
         Ok(())
     }
 
+    /// Has the next reader look at the batches of this closed segment if it has no file. Never waits.
+    pub(in crate::log) fn suspect_no_file(&self) {
+        self.aborted.suspect();
+    }
+
+    /// Whether a transaction that began below `offset` is open at the end, as far as the batches were looked at.
+    pub(in crate::log) fn leaves_open_below(&self, offset: Offset) -> bool {
+        self.first_open.load(Ordering::Acquire) < offset
+    }
+
     /// Reads the file, unless that is done.
     fn load_aborted(&self) -> io::Result<()> {
         if !self.aborted.is_loaded() {
@@ -99,7 +109,13 @@ impl Segment {
         loop {
             let (found, marker) = match next_batch(&mut scanner, checks) {
                 Ok(Some(next)) => next,
-                Ok(None) => return Ok(Evidence { is_complete: true, ..evidence }),
+                Ok(None) => {
+                    // Otherwise transactions that have ended would count too.
+                    producers.high_watermark_moved(Offset::MAX);
+                    let first_open = producers.first_unstable_offset().unwrap_or(Offset::MAX);
+                    self.first_open.store(first_open, Ordering::Release);
+                    return Ok(Evidence { is_complete: true, ..evidence });
+                }
                 Err(Bad::Io(error)) => return Err(error),
                 // No crc covers an offset: that of the batch before may be the wrong one.
                 Err(Bad::Order(_)) => {

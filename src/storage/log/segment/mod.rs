@@ -14,7 +14,7 @@ mod writing;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use parking_lot::Mutex;
@@ -109,6 +109,8 @@ pub struct Segment {
     aborted: TxnIndex,
     /// Held while the aborted transactions are compared with the batches, so that one reader does it for all.
     comparing: Mutex<()>,
+    /// The first offset of the transactions that that comparison has found open at the end.
+    first_open: AtomicI64,
     newest: Mutex<Option<Newest>>,
     verified: Verified,
     /// Whether records were written since the last sync.
@@ -167,6 +169,7 @@ impl Segment {
             times: Index::resting(),
             aborted: TxnIndex::default(),
             comparing: Mutex::default(),
+            first_open: AtomicI64::new(Offset::MAX),
             newest: Mutex::new(None),
             verified: Verified::cold(0),
             unsynced: AtomicBool::new(false),

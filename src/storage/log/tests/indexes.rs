@@ -130,6 +130,32 @@ fn aborted_transactions_come_back_when_all_files_but_the_records_are_removed() {
 }
 
 #[test]
+fn a_closed_segment_that_has_lost_only_its_index_keeps_its_aborted_transactions() {
+    let files = memory();
+    let mut log = open(&files, large());
+    // One transaction ends two segments later, and one in its own.
+    append(&mut log, producer_batch(99, 0, 0, 1, true)).unwrap();
+    log.roll(None, NOW).unwrap();
+    abort(&mut log, 0..1);
+    log.roll(None, NOW).unwrap();
+    end(&mut log, 99);
+    log.roll(None, NOW).unwrap();
+    append(&mut log, batch(1, 10, NOW)).unwrap();
+    log.close(NOW).unwrap();
+    for (offset, expected) in [(0, (0, 3)), (1, (1, 2))] {
+        let files = files.after_kill();
+        [1, 3].into_iter().for_each(|base| files.remove(&path(base, names::TXN_INDEX)).unwrap());
+        let log = open_with(&files, large(), &clean());
+        assert_eq!(aborted(&log), [], "no batch is searched before a transaction is read");
+        let read = log.view().read(offset, 1, true, 5).unwrap();
+        assert_eq!(read.known_aborted_transactions(offset), None);
+        let found = read.aborted_transactions(offset).unwrap();
+        assert!(found.iter().any(|txn| (txn.first_offset, txn.last_offset) == expected));
+        assert!(Files::len(&files, &path(3, names::TXN_INDEX)).is_ok(), "it is written again");
+    }
+}
+
+#[test]
 fn a_time_index_that_has_lost_its_end_makes_no_segment_older() {
     for entries in [0, 1] {
         let files = memory();

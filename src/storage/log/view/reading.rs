@@ -269,7 +269,14 @@ fn aborted_in<E>(
     let mut aborted = Vec::new();
     let first =
         segments.partition_point(|segment| segment.base_offset() <= from_offset).saturating_sub(1);
-    for segment in segments.iter().skip(first) {
+    for (at, segment) in segments.iter().enumerate().skip(first) {
+        // An index may be lost. The search for that is too costly where the reader has met no transaction, and in the
+        // active segment, from which all consumers read at once after a start.
+        let is_read = segment.base_offset() < to_offset && segment.verified().has_transactions();
+        let may_end_one = at > first && segments[at - 1].leaves_open_below(to_offset);
+        if (is_read || may_end_one) && at + 1 < segments.len() {
+            segment.suspect_no_file();
+        }
         for entry in ask(segment)?.iter() {
             if entry.last_offset >= from_offset && entry.first_offset < to_offset {
                 aborted.push(*entry);
