@@ -4,10 +4,12 @@
 //! Serves one caller at a time. Retries errors that may pass, with growing pauses, until a deadline.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::future::poll_fn;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::connection::{Connection, Settings};
 use super::controllers;
@@ -21,6 +23,9 @@ use crate::wire::messages::metadata::{MetadataRequest, MetadataRequestTopic, Met
 
 const BACKOFF_MS: u64 = 100;
 const BACKOFF_MS_MAX: u64 = 1_000;
+/// How long an attempt to connect to any node runs alone. That is enough for most logins, so a wrong password is
+/// seldom tried twice.
+const LEAD: Duration = Duration::from_secs(1);
 
 /// The kinds of coordinators, with their numbers in FindCoordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -138,7 +143,17 @@ impl Cluster {
             return Ok(Arc::clone(connection));
         }
         self.connections.remove(address);
-        match Connection::open(address, self.settings.clone()).await {
+        let opened = Connection::open(address, self.settings.clone()).await;
+        self.note_attempt(address, opened)
+    }
+
+    /// Keeps a new connection, or reports that there is none.
+    fn note_attempt(
+        &mut self,
+        address: &str,
+        opened: Result<Connection, ClientError>,
+    ) -> Result<Arc<Connection>, ClientError> {
+        match opened {
             Ok(connection) => {
                 self.unreachable.remove(address);
                 let connection = Arc::new(connection);
@@ -169,24 +184,52 @@ impl Cluster {
         loop {
             let known = self.nodes.values().map(Node::address);
             let mut addresses: Vec<_> = known.chain(self.bootstrap.iter().cloned()).collect();
-            // Nodes with an open connection come first: connecting to a lost one takes time.
-            addresses.sort_by_key(|address| self.connected(address).is_none());
-            let mut last = ClientError::Timeout("no address of any node is known".to_owned());
-            for address in addresses {
-                match self.connect(&address).await {
-                    Ok(connection) => return Ok(connection),
-                    // Another attempt would end in the same way, and may lock the user out.
-                    Err(error @ (ClientError::Login(_) | ClientError::Tls(_))) => {
-                        return Err(error);
-                    }
-                    Err(error) => last = error,
-                }
+            if let Some(open) = addresses.iter().find_map(|address| self.connected(address)) {
+                return Ok(Arc::clone(open));
             }
-            tracing::warn!(error = %last, "no node answers");
+            let mut seen = HashSet::new();
+            addresses.retain(|address| seen.insert(address.clone()));
+            match self.connect_first(addresses).await {
+                Err(error) if !is_final(&error) => tracing::warn!(%error, "no node answers"),
+                outcome => return outcome,
+            }
             if !pause.again().await {
                 return Err(ClientError::Timeout(
                     "Timed out waiting for a node assignment.".to_owned(),
                 ));
+            }
+        }
+    }
+
+    /// A new connection to the first of the addresses that answers, or the last error. The next attempt begins when one
+    /// fails, or beside it after [`LEAD`].
+    async fn connect_first(
+        &mut self,
+        addresses: Vec<String>,
+    ) -> Result<Arc<Connection>, ClientError> {
+        let (mut waiting, mut running) = (addresses.iter(), Vec::new());
+        let mut last = ClientError::Timeout("no address of any node is known".to_owned());
+        loop {
+            if let Some(address) = waiting.next() {
+                self.connections.remove(address);
+                running.push((address, Box::pin(Connection::open(address, self.settings.clone()))));
+            }
+            if running.is_empty() {
+                return Err(last);
+            }
+            let next_end = poll_fn(|cx| {
+                for (at, (_, attempt)) in running.iter_mut().enumerate() {
+                    if let Poll::Ready(opened) = attempt.as_mut().poll(cx) {
+                        return Poll::Ready((at, opened));
+                    }
+                }
+                Poll::Pending
+            });
+            let Ok((at, opened)) = timeout(LEAD, next_end).await else { continue };
+            let (address, _) = running.remove(at);
+            match self.note_attempt(address, opened) {
+                Err(error) if !is_final(&error) => last = error,
+                outcome => return outcome,
             }
         }
     }
@@ -438,6 +481,11 @@ impl Cluster {
         let node = self.coordinator(CoordinatorKind::Group, group).await?;
         self.connect(&node.address()).await
     }
+}
+
+/// Whether another attempt to connect would end in the same way, and might lock the user out.
+const fn is_final(error: &ClientError) -> bool {
+    matches!(error, ClientError::Login(_) | ClientError::Tls(_))
 }
 
 /// Growing pauses until a deadline.

@@ -280,3 +280,22 @@ fn offsets_are_asked_for_again_when_the_coordinator_moves() {
         assert!(committed(Duration::from_secs(20)).await.expect("the offsets").is_empty());
     });
 }
+
+#[test]
+fn a_silent_bootstrap_server_does_not_hide_the_next_one() {
+    run(async {
+        let silent = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let live = testing::serve(&[(ApiKey::Metadata, 12)], |_| None).await;
+        let both = format!("{},{live}", silent.local_addr().expect("an address"));
+        let hour_ms = 3_600_000;
+        let settings = Settings {
+            connect_timeout_ms: hour_ms,
+            request_timeout_ms: hour_ms,
+            ..Settings::default()
+        };
+        let mut cluster = Cluster::new(&both, settings, Duration::ZERO);
+        let found = tokio::time::timeout(Duration::from_secs(30), cluster.any()).await;
+        let first = found.expect("it does not wait for the silent one").expect("one answers");
+        assert!(Arc::ptr_eq(&first, &cluster.any().await.expect("it is still open")));
+    });
+}
