@@ -46,6 +46,8 @@ const FAILED: Event = Event::FetchFailed { disconnected: false };
 pub(in crate::raft) struct Following {
     /// The one request under way.
     task: Option<SpawnHandle>,
+    /// The number of that request.
+    number: u64,
     /// The place of the next node to ask, among those that may know the leader.
     round: usize,
     /// The records of the last fetch.
@@ -156,8 +158,15 @@ impl QuorumActor {
         if let Some(task) = self.following.task.take() {
             ctx.cancel_future(task);
         }
+        self.following.number += 1;
+        let number = self.following.number;
         let task =
             ctx.spawn(answer.into_actor(self).map(move |answered, actor: &mut Self, ctx| {
+                // Actix may still run a cancelled future whose answer has come. Two chains of fetches would go on side
+                // by side, and a snapshot of one would replace the records of the other.
+                if actor.following.number != number {
+                    return;
+                }
                 actor.following.task = None;
                 match answered {
                     Ok(response) => then(actor, response, ctx),
@@ -385,4 +394,53 @@ fn nobody<T>() -> Answer<T> {
     Box::pin(async {
         Err(ClientError::Protocol("the address of the metadata quorum's leader is unknown".into()))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use actix::{Actor, Handler, Message};
+    use tokio::sync::{mpsc, oneshot};
+
+    use super::*;
+    use crate::log::files::memory::MemoryFiles;
+    use crate::raft::Quorum;
+    use crate::raft::actor_tests::spec;
+    use crate::supervision::DeathWatch;
+
+    /// Answers the first request, and sends a second one in the same step.
+    struct Replace(oneshot::Sender<()>, mpsc::Sender<u8>);
+
+    impl Message for Replace {
+        type Result = ();
+    }
+
+    impl Handler<Replace> for QuorumActor {
+        type Result = ();
+
+        fn handle(&mut self, Replace(first, taken): Replace, ctx: &mut Context<Self>) {
+            first.send(()).unwrap();
+            let second: Answer<u8> = Box::pin(async { Ok(2) });
+            self.await_answer(second, ctx, move |_, number, _| taken.try_send(number).unwrap());
+        }
+    }
+
+    #[test]
+    fn the_answer_to_a_replaced_request_is_not_taken() {
+        actix_rt::System::new().block_on(async {
+            let ((answer, answered), (taken, mut all)) = (oneshot::channel(), mpsc::channel(2));
+            let replace = Replace(answer, taken.clone());
+            let address = QuorumActor::create(move |ctx| {
+                let spec = spec(&MemoryFiles::new());
+                let mut actor = QuorumActor::new(spec, Quorum::default(), DeathWatch::nobody());
+                let first: Answer<u8> = Box::pin(async move {
+                    answered.await.unwrap();
+                    Ok(1)
+                });
+                actor.await_answer(first, ctx, move |_, number, _| taken.try_send(number).unwrap());
+                actor
+            });
+            address.send(replace).await.unwrap();
+            assert_eq!(all.recv().await, Some(2));
+        });
+    }
 }

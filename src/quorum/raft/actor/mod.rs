@@ -38,6 +38,7 @@ use crate::raft::handle::{Propose, Quorum, Resign, Subscribed};
 use crate::raft::machine::step::{Effect, Event};
 use crate::raft::machine::{LeaderAndEpoch, Machine, Settings};
 use crate::raft::peers::Peers;
+use crate::raft::quorum_state::ElectionState;
 use crate::raft::store::{Opened, Store, StoreSettings, snapshot_id};
 use crate::raft::subscriber::Subscriber;
 use crate::raft::voters::{Endpoint, ReplicaKey, VoterSet};
@@ -117,8 +118,8 @@ pub struct QuorumActor {
     pub(super) tell_due: bool,
     /// The time and the timer of the next tick.
     wake: Option<(Millis, SpawnHandle)>,
-    /// The timer that repeats the write of an election state on a full disk.
-    pub(super) state_due: Option<SpawnHandle>,
+    /// The election state that a full disk has refused, and the timer that repeats its write.
+    pub(super) state_due: Option<(ElectionState, SpawnHandle)>,
     pub(super) snapshotting: bool,
     /// The number of voters that have not yet acknowledged this node's resignation.
     pub(super) farewells: usize,

@@ -79,7 +79,7 @@ impl QuorumActor {
         state: ElectionState,
         ctx: &mut Context<Self>,
     ) -> Result<(), Error> {
-        if let Some(earlier) = self.state_due.take() {
+        if let Some((_, earlier)) = self.state_due.take() {
             ctx.cancel_future(earlier);
         }
         let Some(core) = self.core.as_mut() else { return Ok(()) };
@@ -94,12 +94,15 @@ impl QuorumActor {
         match written {
             Err(error) if error.is_shortage() && !binds => {
                 tracing::warn!(%error, "the election state waits for what is short");
-                self.state_due = Some(ctx.run_later(SHORTAGE_RETRY, move |actor, ctx| {
-                    actor.state_due = None;
-                    if let Err(error) = actor.write_state(state, ctx) {
+                let retry = ctx.run_later(SHORTAGE_RETRY, move |actor, ctx| {
+                    // Actix may still run a cancelled timer, and an old state must not replace a vote.
+                    if actor.state_due.take_if(|(due, _)| *due == state).is_some()
+                        && let Err(error) = actor.write_state(state, ctx)
+                    {
                         actor.fail(&error, ctx);
                     }
-                }));
+                });
+                self.state_due = Some((state, retry));
                 Ok(())
             }
             Err(error) if error.is_shortage() && !machine.voters().is_only(machine.me()) => {
