@@ -193,6 +193,11 @@ pub(super) fn open(
         };
         logs.open_aside(moving.to, &moving.name, view, settings, options)
     };
+    // The name of a new log may not be on its disk yet. After a power loss, a copy without its log would tell the next
+    // start that records are missing.
+    if let Some(own) = logs.dirs().get(moving.replica.log_dir()) {
+        logs.files().fsync_dir(own.path()).map_err(Error::io(own.path().display()))?;
+    }
     clear_away(logs, moving)?;
     let mut log = fresh()?;
     if let Some(gap) = log.gap() {

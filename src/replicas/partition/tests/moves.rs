@@ -47,6 +47,18 @@ fn a_move_that_fails_gives_up_its_turn() {
 }
 
 #[test]
+fn a_power_loss_does_not_leave_the_copy_of_a_new_log_without_the_log() {
+    let files = MemoryFiles::new();
+    let fixture = Fixture::new(files.clone());
+    let _log = fixture.open();
+    let _copy = open(&fixture.logs, &Move::new(fixture.replica.clone(), 1, None), 0, NOW).unwrap();
+    for seed in 0..20 {
+        let found = Fixture::new(files.after_power_loss(seed)).directories();
+        assert!(found.contains(&(0, Directory::Partition(fixture.replica.name.clone()))), "{seed}");
+    }
+}
+
+#[test]
 fn damage_that_a_move_meets_is_repaired() {
     System::new().block_on(async {
         let files = MemoryFiles::new();
