@@ -19,7 +19,7 @@ pub enum ClientError {
     Login(String),
     /// No TLS connection: a certificate or a setting of one side does not suit the other.
     Tls(String),
-    /// The node speaks no version of the API that we speak.
+    /// The node speaks no version of the API that we speak, or none that has a field of the request.
     Unsupported(String),
     /// A response that cannot be decoded, or a request that cannot be encoded.
     Protocol(String),
@@ -109,6 +109,10 @@ impl From<DecodeError> for ClientError {
 
 impl From<EncodeError> for ClientError {
     fn from(error: EncodeError) -> Self {
-        Self::Protocol(error.to_string())
+        match error {
+            // The node is too old for the field. Callers can often do without it.
+            EncodeError::Field(..) => Self::Unsupported(error.to_string()),
+            _ => Self::Protocol(error.to_string()),
+        }
     }
 }

@@ -280,3 +280,14 @@ fn offsets_are_asked_for_again_when_the_coordinator_moves() {
         assert!(committed(Duration::from_secs(20)).await.expect("the offsets").is_empty());
     });
 }
+
+/// A controller counts this error as a granted pre-vote, or it would never be elected beside those of Kafka 3.9.
+#[test]
+fn a_field_that_an_older_node_lacks_is_unsupported() {
+    use crate::wire::messages::vote::{PartitionData, TopicData, VoteRequest};
+    let partitions = vec![PartitionData { pre_vote: true, ..Default::default() }];
+    let topics = vec![TopicData { partitions, ..Default::default() }];
+    let request = VoteRequest { topics, ..Default::default() };
+    let error = crate::wire::exchange::frame(&request, 1, 0, None).expect_err("it needs version 2");
+    assert!(matches!(ClientError::from(error), ClientError::Unsupported(_)));
+}

@@ -121,7 +121,11 @@ async fn await_catching_up(cluster: &mut Cluster, seen: &mut Seen) {
 
 /// Asks for the metadata of the cluster.
 pub(in crate::cli) async fn look(cluster: &mut Cluster) -> Result<Seen, ClientError> {
-    let described = cluster.describe(false, true).await?;
+    let described = match cluster.describe(false, true).await {
+        // Kafka 3.9 does not name fenced brokers.
+        Err(ClientError::Unsupported(_)) => cluster.describe(false, false).await?,
+        described => described?,
+    };
     let mut seen = Seen {
         cluster_id: described.cluster_id,
         brokers: described.brokers,
