@@ -97,11 +97,12 @@ impl LogManager {
         Self { master_keys, ..self }
     }
 
-    /// Gives an id to each log directory that has none, as Kafka 3.6 and older have formatted them (KIP-858).
+    /// Gives an id to each log directory that has none, as Kafka 3.6 and older have formatted them (KIP-858). Those
+    /// from ZooKeeper's time get one too, and keep their version, as in Kafka.
     pub fn name_dirs(&mut self) -> Result<(), Error> {
         for dir in self.dirs.iter_mut().filter(|dir| !dir.is_offline()) {
             let LogDir { path, properties: Some(properties), .. } = dir else { continue };
-            if properties.version > 0 && properties.directory_id.is_none() {
+            if properties.directory_id.is_none() {
                 properties.directory_id = Some(Uuid::random());
                 properties.write(&*self.files, path)?;
             }

@@ -332,3 +332,17 @@ fn an_empty_partition_has_its_index_files_and_no_open_file() {
     }
     assert!(log.is_blank() && !log.view().segments()[0].is_open());
 }
+
+#[test]
+fn a_directory_from_the_time_of_zookeeper_gets_an_id() {
+    use super::super::meta_properties::MetaProperties;
+    let (files, dir) = (MemoryFiles::new(), PathBuf::from("/a"));
+    files.create_dir(&dir).unwrap();
+    let cluster_id = Some("C6sIt0qJS0Gj12MM8NLcZw".to_owned());
+    let old = MetaProperties { version: 0, cluster_id, node_id: Some(7), directory_id: None };
+    old.write(&files, &dir).unwrap();
+    manager(&files).name_dirs().unwrap();
+    let named = MetaProperties::read(&files, &dir).unwrap().unwrap();
+    assert!(named.directory_id.is_some());
+    assert_eq!(MetaProperties { directory_id: None, ..named }, old);
+}
