@@ -24,7 +24,7 @@ use crate::wire::stored::metadata::{
 
 /// The records of one batch of the metadata log, each with its offset. `bytes_max` limits the uncompressed size of the
 /// batch. A control batch has none.
-pub(crate) fn each_record(
+pub fn each_record(
     batch: &Batch<'_>,
     bytes_max: usize,
     mut each: impl FnMut(Offset, MetadataRecord) -> Result<(), Error>,

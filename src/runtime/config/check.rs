@@ -406,7 +406,7 @@ pub(super) fn dubious(config: &Config) -> Vec<String> {
 }
 
 /// Warnings for settings that Kafka refuses. Nodes may have them, because earlier releases said nothing.
-fn refused_by_kafka(config: &Config) -> Vec<String> {
+pub fn refused_by_kafka(config: &Config) -> Vec<String> {
     let mut warnings = Vec::new();
     let delay_ms = i64::from(config.connection_failed_authentication_delay_ms());
     if (0..=delay_ms).contains(&config.connections_max_idle_ms()) {

@@ -34,30 +34,56 @@ const FAMILIES: [&str; 15] = [
     "sun.security.",
 ];
 
-/// The switches of these families that are read here, or whose usual wish is met without them.
-const HEEDED: [&str; 18] = [
+/// The switches of these families that are read here.
+const READ: [&str; 14] = [
     "http.nonProxyHosts",
     "http.proxyHost",
     "http.proxyPort",
     "https.proxyHost",
     "https.proxyPort",
-    // IPv4 comes first anyway.
-    "java.net.preferIPv4Stack",
     "java.security.auth.login.config",
-    // Random numbers come from the system.
-    "java.security.egd",
     "java.security.krb5.conf",
     "java.security.krb5.kdc",
     "java.security.krb5.realm",
     "javax.net.ssl.trustStore",
     "javax.net.ssl.trustStorePassword",
     "javax.net.ssl.trustStoreType",
-    // Names are looked up for each connection.
-    "networkaddress.cache.ttl",
-    "sun.net.inetaddr.ttl",
     "org.apache.kafka.sasl.oauthbearer.allowed.files",
     "org.apache.kafka.sasl.oauthbearer.allowed.urls",
 ];
+
+/// The switches of these families whose usual wish is met without them.
+const MET: [&str; 4] = [
+    // IPv4 comes first anyway.
+    "java.net.preferIPv4Stack",
+    // Random numbers come from the system.
+    "java.security.egd",
+    // Names are looked up for each connection.
+    "networkaddress.cache.ttl",
+    "sun.net.inetaddr.ttl",
+];
+
+/// The consequence of a switch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SwitchEffect {
+    /// It means the same as for Kafka.
+    Read,
+    /// It would change how Kafka connects or whom it trusts, and does nothing here.
+    Ignored,
+    /// Nothing is missing without it.
+    Needless,
+}
+
+/// The effect of the switch `-Dname=…`.
+pub fn switch_effect(name: &str) -> SwitchEffect {
+    if READ.contains(&name) {
+        SwitchEffect::Read
+    } else if FAMILIES.iter().any(|family| name.starts_with(family)) && !MET.contains(&name) {
+        SwitchEffect::Ignored
+    } else {
+        SwitchEffect::Needless
+    }
+}
 
 /// The value of a switch in the environment of this process.
 pub fn java_switch(name: &str) -> Option<String> {
@@ -79,9 +105,7 @@ fn switches(text: &str) -> impl DoubleEndedIterator<Item = (&str, &str)> {
 
 /// A warning for each variable with switches that do nothing here. It has no values, which may be passwords.
 pub(super) fn ignored(variables: &BTreeMap<String, String>) -> Vec<String> {
-    let is_ignored = |name: &&str| {
-        FAMILIES.iter().any(|family| name.starts_with(family)) && !HEEDED.contains(name)
-    };
+    let is_ignored = |name: &&str| switch_effect(name) == SwitchEffect::Ignored;
     let warning = |variable: &str| {
         let names = switches(variables.get(variable)?).map(|(name, _)| name);
         let names = Vec::from_iter(names.filter(is_ignored).collect::<BTreeSet<_>>()).join(", ");

@@ -48,9 +48,10 @@ mod source;
 mod testing;
 mod value;
 
+pub use check::refused_by_kafka;
 pub use environment::JAAS_FILE;
 pub(crate) use environment::settings_in_container;
-pub use java_switches::java_switch;
+pub use java_switches::{SwitchEffect, java_switch, switch_effect};
 pub use listener::{Listener, SecurityProtocol, Voter};
 pub use log_config::{
     Compression, LogConfig, NO_MASTER_KEYS, TimestampType, master_key, validate_topic_values,

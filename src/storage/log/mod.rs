@@ -161,7 +161,7 @@ mod recovery;
 mod rebuild;
 
 // Records that only old releases of Kafka write.
-mod old_format;
+pub mod old_format;
 
 // Creates the directory of a new log.
 mod making;

@@ -28,7 +28,7 @@ pub const LEADER_EPOCHS: &str = "leader-epoch-checkpoint";
 pub const PARTITION_METADATA: &str = "partition.metadata";
 
 /// The data keys of a partition's encrypted segments.
-pub(crate) const ENCRYPTION_KEYS: &str = "encryption-keys";
+pub const ENCRYPTION_KEYS: &str = "encryption-keys";
 
 /// The suffixes of a segment's files, which are all named for its first offset.
 pub const SEGMENT_SUFFIXES: [&str; 4] = [LOG, INDEX, TIME_INDEX, TXN_INDEX];

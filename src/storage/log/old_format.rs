@@ -19,7 +19,7 @@ pub(super) fn refusal(segment: &Segment) -> Error {
 }
 
 /// Whether there is a whole record of format 0 or 1 at `position`. The checksum tells it from a torn batch.
-pub(super) fn is_record(file: &dyn File, position: u64, end: u64) -> io::Result<bool> {
+pub fn is_record(file: &dyn File, position: u64, end: u64) -> io::Result<bool> {
     // offset i64 │ size i32 │ crc u32 │ magic i8 │ …
     let mut head = [0; 17];
     if position + head.len() as u64 > end {

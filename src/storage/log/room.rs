@@ -21,7 +21,7 @@ use crate::types::METADATA_TOPIC;
 /// The name of the file that holds the reserve.
 const RESERVE: &str = ".reserve";
 /// The largest reserve in bytes. An idle metadata log fills it in a day.
-const RESERVE_MAX: u64 = 16 << 20;
+pub const RESERVE_MAX: u64 = 16 << 20;
 /// The reserve is at most the disk's size divided by this.
 const DISK_SHARE: u64 = 32;
 /// How many looks pass without an attempt after the disk has refused room that it shows as free, as under a quota.

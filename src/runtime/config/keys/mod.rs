@@ -267,7 +267,7 @@ pub(crate) fn broker_synonyms(name: &str, listeners_too: bool) -> Vec<String> {
 }
 
 /// The plain key of `listener.name.<listener>.[<mechanism>.]<key>`; none without that prefix.
-pub(crate) fn listener_key(name: &str) -> Option<&str> {
+pub fn listener_key(name: &str) -> Option<&str> {
     /// The keys that may also carry a SASL mechanism before them.
     const PER_MECHANISM: &[&str] = &[
         "sasl.jaas.config",

@@ -25,6 +25,13 @@ const OVERHEAD: u64 = 64 << 10;
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Disk;
 
+impl Disk {
+    /// Opens a file for reading alone, which needs no right to write it.
+    pub fn open_to_read(path: &Path) -> io::Result<Arc<dyn File>> {
+        fs::File::open(path).map(opened)
+    }
+}
+
 /// A file on the disk.
 #[derive(Debug)]
 struct DiskFile(Arc<fs::File>);
@@ -97,6 +104,11 @@ impl File for DiskFile {
 impl Files for Disk {
     fn open(&self, path: &Path) -> io::Result<Arc<dyn File>> {
         fs::OpenOptions::new().read(true).write(true).open(path).map(opened)
+    }
+
+    /// Needs no right to write, so that tools can read the files of a node.
+    fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
+        fs::read(path)
     }
 
     fn create(&self, path: &Path) -> io::Result<Arc<dyn File>> {
