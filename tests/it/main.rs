@@ -13,6 +13,7 @@ mod reassignment;
 mod returning;
 mod secrets;
 mod secured;
+mod takeover_check;
 mod tidy;
 mod tree;
 mod voters;

@@ -62,6 +62,7 @@ pub static TOOLS: &[Command] = &[
     ("drain", own::drain::run),
     ("rebalance", own::rebalance::run),
     ("roll", own::roll::run),
+    ("takeover", own::takeover::run),
     ("why", own::why::run),
 ];
 
