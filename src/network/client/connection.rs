@@ -55,7 +55,7 @@ impl Default for Settings {
     fn default() -> Self {
         Self {
             client_id: "vltava".to_owned(),
-            client_software_name: "vltava",
+            client_software_name: super::identity::SOFTWARE,
             connect_timeout_ms: 10_000,
             request_timeout_ms: 30_000,
             in_flight_max: 5,

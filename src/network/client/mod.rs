@@ -18,6 +18,7 @@ pub mod cluster;
 pub mod connection;
 mod controllers;
 mod failure;
+pub mod identity;
 pub mod meter;
 pub mod offsets;
 pub mod partitioner;

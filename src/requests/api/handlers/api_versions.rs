@@ -15,6 +15,7 @@ use crate::api::context::{Call, Head, ListenerKind};
 use crate::api::quorum::has_dynamic_voters;
 use crate::api::table::{decode, served};
 use crate::api::{Refusal, frame};
+use crate::client::identity;
 use crate::error::ErrorCode;
 use crate::metadata::features;
 use crate::types::NONE;
@@ -45,11 +46,13 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
         let response = ApiVersionsResponse { error_code: code.code(), ..Default::default() };
         return Ok(answered(call.head(), &response));
     }
+    let mut response = response(&call);
+    identity::attach(&mut response.unknown_tags, &request.client_software_name);
     let software = (request.client_software_name, request.client_software_version);
     if software.0.len() + software.1.len() <= SOFTWARE_BYTES_MAX {
         note_software(&call, software);
     }
-    Ok(answered(call.head(), &response(&call)))
+    Ok(answered(call.head(), &response))
 }
 
 /// Checks what the client says of itself, and whether it has reached the node that it wants.

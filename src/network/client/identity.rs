@@ -1,0 +1,34 @@
+//! Tells a node of Vltava from one of Apache Kafka.
+//!
+//! A node of Vltava adds an empty tagged field to its ApiVersions response, and only for a client that names Vltava as
+//! its software. Other clients get the same bytes as from Kafka.
+
+use super::{ClientError, Connection};
+use crate::wire::codec::UnknownTags;
+use crate::wire::messages::api_versions::ApiVersionsRequest;
+
+/// The name of this software in ApiVersions (KIP-511).
+pub(super) const SOFTWARE: &str = "vltava";
+/// The number of the tagged field. Kafka counts its own up from 0.
+const TAG: u32 = 30_304;
+/// The version to ask in. Every KRaft node knows it, and it has tagged fields.
+const VERSION: i16 = 3;
+
+/// Marks the response to a client with this `software` as Vltava's.
+pub fn attach(tags: &mut UnknownTags, software: &str) {
+    if software == SOFTWARE {
+        tags.push(TAG, &[]);
+    }
+}
+
+/// Whether Vltava is at the other end.
+pub async fn is_vltava(connection: &Connection) -> Result<bool, ClientError> {
+    let request = ApiVersionsRequest {
+        client_software_name: SOFTWARE.to_owned(),
+        client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
+        ..Default::default()
+    };
+    let answer = connection.send(&request, VERSION).await?;
+    ClientError::check(answer.error_code, None)?;
+    Ok(answer.unknown_tags.iter().any(|(tag, _)| tag == TAG))
+}
