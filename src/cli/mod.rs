@@ -35,6 +35,7 @@ the server
   drain NODE                       move leaderships, and perhaps replicas, away from a broker before it is stopped
   rebalance                        plan and carry out moves for brokers added, removed or loaded unevenly
   roll                             restart the nodes of a cluster one after the other, as long as all goes well
+  takeover                         replace the nodes of a running Kafka cluster one after the other, or give them back
   takeover check FILE              say what keeps this program from taking the place of a Kafka node
   why QUESTION                     say why a group, a partition or a permission is as it is, and what to do
   storage …                        format and inspect log directories

@@ -62,7 +62,7 @@ pub const HELP: &[(&str, &[&str])] = &[
     ("replica-verification", &[include_str!("usage/replica-verification.txt")]),
     ("restore", &[include_str!("usage/restore.txt")]),
     ("roll", &[include_str!("usage/roll.txt")]),
-    ("takeover", &[include_str!("usage/takeover-check.txt")]),
+    ("takeover", &[include_str!("usage/takeover.txt"), include_str!("usage/takeover-check.txt")]),
     ("why", &[include_str!("usage/why.txt")]),
     ("share-consumer-perf-test", &[include_str!("usage/share-consumer-perf-test.txt")]),
     ("share-groups", &[include_str!("usage/share-groups.txt")]),

@@ -8,6 +8,7 @@ pub(super) mod drain;
 pub(super) mod progress;
 pub(super) mod rebalance;
 pub(super) mod roll;
+mod rolling;
 pub(super) mod takeover;
 pub(super) mod units;
 pub(super) mod why;

@@ -51,6 +51,22 @@ impl Layout {
         self.brokers.get(&id).is_some_and(|broker| broker.serves)
     }
 
+    /// The same cluster once `nodes` serve again and their replicas are in sync.
+    pub(crate) fn with_recovered(mut self, nodes: &BTreeSet<NodeId>) -> Self {
+        for id in nodes {
+            self.voters.entry(*id).and_modify(|follows| *follows = true);
+            self.brokers.entry(*id).or_default().serves = true;
+        }
+        for partition in self.partitions.values_mut() {
+            let in_sync = partition.in_sync.clone();
+            let is_in = |id: &&NodeId| nodes.contains(id) || in_sync.contains(id);
+            partition.in_sync = partition.replicas.iter().filter(is_in).copied().collect();
+            partition.offline.retain(|id| !nodes.contains(id));
+            partition.leader = partition.leader.or(partition.in_sync.first().copied());
+        }
+        self
+    }
+
     /// The partitions with a replica on a broker.
     pub(crate) fn hosted(&self, id: NodeId) -> impl Iterator<Item = (&TopicPartition, &Partition)> {
         self.partitions.iter().filter(move |(_, partition)| partition.replicas.contains(&id))

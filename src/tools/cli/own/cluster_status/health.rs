@@ -106,6 +106,34 @@ impl Seen {
         }
     }
 
+    /// The active controller.
+    pub(in crate::cli) fn active(&self) -> Option<NodeId> {
+        Some(self.quorum.as_ref()?.leader_id)
+    }
+
+    /// The nodes that keep the cluster from being well.
+    pub(in crate::cli) fn unwell_nodes(&self) -> BTreeSet<NodeId> {
+        let mut nodes = &self.silent_voters() | &self.stale;
+        nodes.extend(self.brokers.iter().filter(|one| one.is_fenced).map(|one| one.broker_id));
+        let troubles = self.troubles.iter().filter(|trouble| trouble.kind != Kind::Unanswered);
+        nodes.extend(troubles.map(|trouble| trouble.node));
+        for topic in &self.topics {
+            let name = topic.name.as_deref().unwrap_or_default();
+            nodes.extend(
+                topic.partitions.iter().flat_map(|partition| self.missing(name, partition)),
+            );
+        }
+        nodes
+    }
+
+    /// The replicas that should be in sync and are not.
+    fn missing(&self, topic: &str, partition: &MetadataResponsePartition) -> Vec<NodeId> {
+        let place = (topic.to_owned(), partition.partition_index);
+        let adding = self.adding.get(&place).map(Vec::as_slice).unwrap_or_default();
+        let is_missing = |id: &&NodeId| !partition.isr_nodes.contains(id) && !adding.contains(id);
+        partition.replica_nodes.iter().filter(is_missing).copied().collect()
+    }
+
     /// The time of the quorum's description, by the active controller's clock.
     pub(super) fn controller_time(&self) -> Option<Millis> {
         Some(self.leader()?.last_fetch_timestamp)
@@ -187,10 +215,7 @@ impl Seen {
     }
 
     fn judge(&self, topic: &str, partition: &MetadataResponsePartition) -> Option<(Lack, String)> {
-        let place = (topic.to_owned(), partition.partition_index);
-        let adding = self.adding.get(&place).map(Vec::as_slice).unwrap_or_default();
-        let is_missing = |id: &&NodeId| !partition.isr_nodes.contains(id) && !adding.contains(id);
-        let missing: Vec<_> = partition.replica_nodes.iter().filter(is_missing).copied().collect();
+        let missing = self.missing(topic, partition);
         let min_isr = self.min_isr_of(topic, partition);
         let reasons = |ids: &[NodeId]| {
             let reasons = ids.iter().map(|id| self.reason(*id, partition));

@@ -1,11 +1,135 @@
-//! `vltava takeover`: Vltava takes the places of the nodes of a live Apache Kafka cluster, and gives them back.
+//! `vltava takeover`: puts Vltava in the place of Apache Kafka on the nodes of a running cluster, or Kafka in Vltava's.
+//!
+//! `check` examines one node beforehand. This file looks at the cluster, `plan` decides, and `replacing` runs the
+//! operator's `commands`.
+//!
+//! The command keeps no state and changes no metadata: each run asks the nodes which program they are. So it can be
+//! interrupted at any moment, and go on or back from there. It never stops a node while another one is unwell.
 
 mod check;
+mod commands;
+mod plan;
+mod replacing;
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use serde_json::json;
+
+use super::brokers::layout::Layout;
+use super::cluster_status::{self, Seen};
+use super::command::{self, FAILED, Failure, list};
+use super::rolling::order::{self, Member};
+use super::rolling::report::{self, Harm, Outcome};
+use super::rolling::waiting::Watcher;
+use super::rolling::{self, shell};
+use crate::cli::argparse::{Parsed, Program};
+use crate::cli::{complain, say, tool};
+use crate::client::Cluster;
+use commands::Commands;
+use plan::{Plan, Software, Survey};
+use replacing::Takeover;
+
+const TOOL: Program = Program {
+    name: "vltava takeover",
+    help: include_str!("../../usage/takeover.txt"),
+    commands: &[],
+};
 
 /// Runs the command and returns the exit code.
 pub(in crate::cli) fn run(args: &[String]) -> i32 {
     match args.split_first() {
         Some((word, rest)) if word == "check" => check::run(rest),
-        _ => check::run(&["--help".to_owned()]),
+        _ => command::run(&TOOL, args, take_over),
     }
+}
+
+async fn take_over(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
+    let target = if parsed.has("back") { Software::Kafka } else { Software::Vltava };
+    let (commands, patience) = (Commands::of(parsed, target)?, rolling::patience(parsed)?);
+    command::ids(parsed, "nodes")?;
+    let client = |file| tool::cluster_of(parsed, Some(file));
+    let controllers = parsed.value("controller-config").map(client).transpose();
+    let controllers = controllers.map_err(|thrown| Failure::misread(Failure::from(thrown).why))?;
+    let seen = cluster_status::examine(cluster).await?;
+    let layout = Layout::from(&seen);
+    let mut left = rolling::members(parsed, cluster, &layout).await?;
+    let mut watcher = Watcher { cluster, controllers, patience };
+    let survey = survey(&mut watcher, &seen, &left, parsed.has("nodes")).await;
+    let plan = survey.plan(target).map_err(Failure::new)?;
+    left.retain(|member| !plan.kept.contains(&member.id));
+    commands.fit(&left)?;
+    let obstacles = obstacles(&mut watcher, &seen, &commands, &left, target).await?;
+    // A node that is unwell now would make the stop of every other one look harmful. Those wait until it is back.
+    let harm = Harm::of(&layout.with_recovered(&survey.unwell), &left);
+    if parsed.has("dry-run") {
+        let (text, nodes) = report::plan(left, seen.active(), &harm);
+        let json = json!({"nodes": nodes, "kept": plan.kept, "obstacles": obstacles});
+        say(&match parsed.has("json") {
+            true => format!("{json}\n"),
+            false => text + &kept(&plan, target) + &lines(&obstacles),
+        });
+        return Ok(if obstacles.is_empty() { 0 } else { FAILED });
+    }
+    if !obstacles.is_empty() {
+        return Err(Failure::new(format!("nothing was stopped\n{}", lines(&obstacles).trim_end())));
+    }
+    harm.refuse_unless(parsed.has("accept-harm"))?;
+    complain(&kept(&plan, target));
+    let mut takeover = Takeover { watcher, commands, target, left, done: Vec::new() };
+    let surprise = takeover.run(&plan).await.err();
+    let Takeover { done, left, .. } = &takeover;
+    Ok(Outcome { verb: "replaced", done, left, surprise }.print(parsed.has("json")))
+}
+
+/// Asks each node for its program.
+async fn survey(
+    watcher: &mut Watcher<'_>,
+    seen: &Seen,
+    members: &[Member],
+    is_named: bool,
+) -> Survey {
+    let mut software = BTreeMap::new();
+    for member in members {
+        let runs = match watcher.connect(member).await {
+            Some(connection) => replacing::software_at(&connection).await,
+            None => None,
+        };
+        software.insert(member.id, runs);
+    }
+    Survey { software, unwell: seen.unwell_nodes(), has_quorum: seen.active().is_some(), is_named }
+}
+
+/// The obstacles that the cluster shows, and the nodes that fail the operator's check.
+async fn obstacles(
+    watcher: &mut Watcher<'_>,
+    seen: &Seen,
+    commands: &Commands,
+    left: &[Member],
+    target: Software,
+) -> Result<Vec<String>, Failure> {
+    let mut found = Vec::new();
+    // Without a quorum some of the requests only wait, and the way back is most urgent.
+    if !left.is_empty() && seen.active().is_some() {
+        found = check::obstacles_of_cluster(watcher.cluster, target == Software::Kafka).await?;
+    }
+    let Some(template) = &commands.check else { return Ok(found) };
+    for member in left {
+        let command = order::command(template, member).map_err(Failure::misread)?;
+        if let Err(why) = shell::run(&command, Instant::now() + watcher.patience).await {
+            found.push(format!("node {} fails its check: {why}", member.id));
+        }
+    }
+    Ok(found)
+}
+
+fn kept(plan: &Plan, target: Software) -> String {
+    match plan.kept.is_empty() {
+        true => String::new(),
+        false => format!("{target} runs already on: {}\n", list(&plan.kept)),
+    }
+}
+
+fn lines(obstacles: &[String]) -> String {
+    obstacles.iter().map(|obstacle| format!("obstacle: {obstacle}\n")).collect()
 }

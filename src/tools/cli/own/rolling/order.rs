@@ -1,20 +1,20 @@
-//! The nodes to restart, and the order. Pure.
+//! The nodes to take down, and the order. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::cli::own::brokers::layout::{Broker, Layout};
 use crate::types::NodeId;
 
-/// A node to restart.
+/// A node of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Member {
-    pub(super) id: NodeId,
+pub(in crate::cli::own) struct Member {
+    pub(in crate::cli::own) id: NodeId,
     /// The host for clients, or that of the controller's listener.
-    pub(super) host: String,
+    pub(in crate::cli::own) host: String,
     /// The address of a node that is a controller alone.
-    pub(super) controller: Option<String>,
+    pub(in crate::cli::own) controller: Option<String>,
     /// Whether it votes in the metadata quorum.
-    pub(super) votes: bool,
+    pub(in crate::cli::own) votes: bool,
 }
 
 /// All nodes of a cluster. `controllers` has the host and the address of each controller.
@@ -34,11 +34,17 @@ pub(super) fn members(
         let (host, address) = controllers.get(id).cloned().unwrap_or_default();
         Member { id: *id, host, controller: Some(address), votes: true }
     }));
+    // Kafka 3.9 names no fenced broker: only its replicas show that it exists.
+    let replicas = layout.partitions.values().flat_map(|partition| &partition.replicas);
+    let is_unnamed = |id: &&NodeId| members.iter().all(|member| member.id != **id);
+    let unnamed: BTreeSet<_> = replicas.filter(is_unnamed).copied().collect();
+    let bare = |id| Member { id, host: String::new(), controller: None, votes: false };
+    members.extend(unnamed.into_iter().map(bare));
     members
 }
 
 /// The place of the next node among those that are left: brokers, then controllers, and the active one last.
-pub(super) fn next(left: &[Member], active: Option<NodeId>) -> Option<usize> {
+pub(in crate::cli::own) fn next(left: &[Member], active: Option<NodeId>) -> Option<usize> {
     (0..left.len()).min_by_key(|index| {
         let member = &left[*index];
         (member.votes, active == Some(member.id), member.id)
@@ -46,7 +52,7 @@ pub(super) fn next(left: &[Member], active: Option<NodeId>) -> Option<usize> {
 }
 
 /// The command for a node. Hosts come from the cluster: one that is no plain name could be another command.
-pub(super) fn command(template: &str, member: &Member) -> Result<String, String> {
+pub(in crate::cli::own) fn command(template: &str, member: &Member) -> Result<String, String> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || ".-_:".contains(c);
     let Member { id, host, .. } = member;
     let is_host = !host.is_empty() && !host.starts_with('-') && host.chars().all(is_plain);

@@ -1,0 +1,142 @@
+//! Decides which nodes are replaced, and which of them cannot wait until the cluster is well. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use crate::types::NodeId;
+
+/// The program on a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Software {
+    Kafka,
+    Vltava,
+}
+
+impl Software {
+    pub(super) const fn other(self) -> Self {
+        match self {
+            Self::Kafka => Self::Vltava,
+            Self::Vltava => Self::Kafka,
+        }
+    }
+}
+
+impl fmt::Display for Software {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Kafka => "Kafka",
+            Self::Vltava => "Vltava",
+        })
+    }
+}
+
+/// The state of the cluster at the beginning.
+#[derive(Debug)]
+pub(super) struct Survey {
+    /// The program on each node that is to be looked at; none if the node does not answer.
+    pub(super) software: BTreeMap<NodeId, Option<Software>>,
+    /// The nodes that keep the cluster from being well.
+    pub(super) unwell: BTreeSet<NodeId>,
+    /// Whether there is an active controller. Without one the cluster does not know which nodes are down.
+    pub(super) has_quorum: bool,
+    /// Whether the operator has named the nodes.
+    pub(super) is_named: bool,
+}
+
+/// The work to do.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Plan {
+    /// The nodes that run the wanted program already.
+    pub(super) kept: BTreeSet<NodeId>,
+    /// The nodes that are down. They are started at once.
+    pub(super) down: BTreeSet<NodeId>,
+    /// A running node that is the only thing wrong with the cluster. Waiting for it would block the way back.
+    pub(super) ailing: Option<NodeId>,
+}
+
+impl Survey {
+    /// The plan that puts `target` on the nodes.
+    pub(super) fn plan(&self, target: Software) -> Result<Plan, String> {
+        let is_back = target == Software::Kafka;
+        let mut plan = Plan::default();
+        for (&id, &software) in &self.software {
+            let is_unwell = self.unwell.contains(&id);
+            match software {
+                Some(runs) if runs == target => _ = plan.kept.insert(id),
+                Some(_) if is_back && is_unwell && self.unwell.len() == 1 => plan.ailing = Some(id),
+                Some(_) => {}
+                None if is_unwell || !self.has_quorum => _ = plan.down.insert(id),
+                // It takes its turn, and only the cluster tells when it is back.
+                None if self.is_named => {}
+                None => return Err(out_of_reach(id)),
+            }
+        }
+        // A node may be down for a good reason. Only the operator knows that a takeover has left it so.
+        match plan.down.first() {
+            Some(id) if !is_back && (!self.is_named || plan.down.len() > 1) => Err(format!(
+                "node {id} is down, and nothing was stopped. Start it, or name it in --nodes to start Vltava there \
+                 while all others run"
+            )),
+            _ => Ok(plan),
+        }
+    }
+}
+
+fn out_of_reach(id: NodeId) -> String {
+    format!(
+        "node {id} runs, but does not answer here, so its program is unknown. A controller may need \
+         --controller-config. Nodes that --nodes names are replaced without this look"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Software::{Kafka, Vltava};
+    use super::*;
+
+    fn survey(software: [Option<Software>; 3], unwell: &[NodeId]) -> Survey {
+        let (software, unwell) = ((1..).zip(software).collect(), unwell.iter().copied().collect());
+        Survey { software, unwell, has_quorum: true, is_named: false }
+    }
+
+    #[test]
+    fn nodes_with_the_wanted_program_are_kept() {
+        let mixed = survey([Some(Vltava), Some(Kafka), Some(Kafka)], &[]);
+        assert_eq!(mixed.plan(Vltava), Ok(Plan { kept: [1].into(), ..Plan::default() }));
+        assert_eq!(mixed.plan(Kafka), Ok(Plan { kept: [2, 3].into(), ..Plan::default() }));
+    }
+
+    #[test]
+    fn vltava_starts_on_a_dead_node_only_if_it_is_named() {
+        let mut one_down = survey([Some(Vltava), None, Some(Kafka)], &[2]);
+        assert!(one_down.plan(Vltava).is_err_and(|why| why.starts_with("node 2 is down")));
+        one_down.is_named = true;
+        assert_eq!(one_down.plan(Vltava).map(|plan| plan.down), Ok([2].into()));
+        let two_down = Survey { is_named: true, ..survey([None, None, Some(Kafka)], &[1, 2]) };
+        assert!(two_down.plan(Vltava).is_err());
+    }
+
+    #[test]
+    fn the_way_back_starts_all_dead_nodes_even_without_a_quorum() {
+        let lost = Survey { has_quorum: false, ..survey([None, None, Some(Kafka)], &[]) };
+        assert_eq!(lost.plan(Kafka).map(|plan| plan.down), Ok([1, 2].into()));
+    }
+
+    #[test]
+    fn the_way_back_does_not_wait_for_the_node_that_ails() {
+        let software = [Some(Vltava), Some(Vltava), Some(Kafka)];
+        let ailing = |unwell, target| survey(software, unwell).plan(target).map(|plan| plan.ailing);
+        assert_eq!(ailing(&[2], Kafka), Ok(Some(2)));
+        assert_eq!(ailing(&[2, 3], Kafka), Ok(None), "its stop could take the last replica");
+        assert_eq!(ailing(&[3], Kafka), Ok(None));
+        assert_eq!(ailing(&[3], Vltava), Ok(None), "the way there can wait");
+    }
+
+    #[test]
+    fn a_node_out_of_reach_must_be_named() {
+        let mut hidden = survey([Some(Kafka), Some(Kafka), None], &[]);
+        assert!(hidden.plan(Vltava).is_err_and(|why| why.starts_with("node 3 runs, but")));
+        hidden.is_named = true;
+        assert_eq!(hidden.plan(Vltava), Ok(Plan::default()));
+    }
+}

@@ -1,0 +1,110 @@
+//! Carries a plan out: stops one program on a node, starts the other, and waits until everything is in sync.
+
+use std::time::Instant;
+
+use super::commands::Commands;
+use super::plan::{Plan, Software};
+use crate::cli::complain;
+use crate::cli::own::rolling::order::{self, Member};
+use crate::cli::own::rolling::waiting::Watcher;
+use crate::cli::own::rolling::{report, shell};
+use crate::client::{Connection, identity};
+use crate::types::NodeId;
+
+/// A takeover in one direction. The errors of its steps are surprises.
+pub(super) struct Takeover<'a> {
+    pub(super) watcher: Watcher<'a>,
+    pub(super) commands: Commands,
+    /// The program that the nodes get.
+    pub(super) target: Software,
+    pub(super) left: Vec<Member>,
+    pub(super) done: Vec<NodeId>,
+}
+
+/// The program at the other end of a connection, if it answers.
+pub(super) async fn software_at(connection: &Connection) -> Option<Software> {
+    let is_vltava = identity::is_vltava(connection).await.ok()?;
+    Some(if is_vltava { Software::Vltava } else { Software::Kafka })
+}
+
+impl Takeover<'_> {
+    /// Replaces all nodes that are left.
+    pub(super) async fn run(&mut self, plan: &Plan) -> Result<(), String> {
+        let is_down = |member: &&Member| plan.down.contains(&member.id);
+        let down: Vec<_> = self.left.iter().filter(is_down).cloned().collect();
+        self.start_all(&down).await?;
+        if let Some(member) = self.left.iter().find(|member| plan.ailing == Some(member.id)) {
+            self.replace(&member.clone()).await?;
+        }
+        while !self.left.is_empty() {
+            let active = self.watcher.await_well().await?.active();
+            if let Some(index) = order::next(&self.left, active) {
+                self.replace(&self.left[index].clone()).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Starts nodes that are down, all before it waits for any: there may be no quorum without them.
+    async fn start_all(&mut self, down: &[Member]) -> Result<(), String> {
+        let end = Instant::now() + self.watcher.patience;
+        for member in down {
+            let Member { id, host, .. } = member;
+            complain(&format!("node {id} ({host}) is down: {} starts\n", self.target));
+            // The other program may hang, or be restarted again and again. If it is gone, its stop may fail.
+            let _ = shell::run(&order::command(&self.commands.stop, member)?, end).await;
+            shell::run(&order::command(&self.commands.start, member)?, end).await?;
+        }
+        if !down.is_empty() {
+            self.watcher.await_well().await?;
+        }
+        for member in down {
+            self.confirm(member).await?;
+            self.finish(member.id);
+        }
+        Ok(())
+    }
+
+    async fn replace(&mut self, member: &Member) -> Result<(), String> {
+        let Member { id, host, .. } = member;
+        let (target, began) = (self.target, Instant::now());
+        let end = began + self.watcher.patience;
+        complain(&format!("node {id} ({host}): {} stops, {target} starts\n", target.other()));
+        let witness = self.watcher.witness(member).await;
+        shell::run(&order::command(&self.commands.stop, member)?, end).await?;
+        witness.await_gone(end).await?;
+        let started = async {
+            shell::run(&order::command(&self.commands.start, member)?, end).await?;
+            self.watcher.await_listening(member, witness.is_connected(), end).await?;
+            self.watcher.await_back(*id, end).await?;
+            self.confirm(member).await
+        };
+        started.await.map_err(|why| match target {
+            Software::Vltava => format!(
+                "{}\nto put Kafka on node {id} again, run the same command with --back --nodes {id}",
+                why.trim_end()
+            ),
+            Software::Kafka => why,
+        })?;
+        let took = report::since(began);
+        complain(&format!("node {id} runs {target} after {took}, and everything is in sync\n"));
+        self.finish(*id);
+        Ok(())
+    }
+
+    /// Makes sure that the commands have started the right program, as far as the node can be reached.
+    async fn confirm(&mut self, member: &Member) -> Result<(), String> {
+        let Some(connection) = self.watcher.connect_anew(member).await else { return Ok(()) };
+        match software_at(&connection).await {
+            Some(runs) if runs != self.target => {
+                Err(format!("node {} is back, but it runs {runs}: look at the commands", member.id))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn finish(&mut self, id: NodeId) {
+        self.left.retain(|member| member.id != id);
+        self.done.push(id);
+    }
+}
