@@ -32,13 +32,15 @@ PATIENCE = int(os.environ.get("PATIENCE", "120"))
 LIFE_RECORDS_MIN = 120
 # The source stays this close to the reader, so that a slow machine can copy the rest within PATIENCE.
 LEAD_RECORDS_MAX = 10_000
+# The settings with which all clients log in. A test with a protected cluster fills them in.
+LOGIN: dict[str, Any] = {}
 
 
 def client(address: str, **more: Any) -> dict[str, Any]:
     # When librdkafka 2.16 returns to the bootstrap servers, it keeps its old coordinator, and may wait for it for ever.
     recovery = {"metadata.recovery.strategy": "none"}
     quiet = {**recovery, "log_level": 0, "reconnect.backoff.ms": 20, "reconnect.backoff.max.ms": 100}
-    return {"bootstrap.servers": address, **quiet, **more}
+    return {"bootstrap.servers": address, **quiet, **LOGIN, **more}
 
 
 class Source(Load):
@@ -64,9 +66,10 @@ class Source(Load):
 class Copier(Load):
     """Copies records from one topic to the other. After an error it aborts and starts again."""
 
-    def __init__(self, address: str, partition: int) -> None:
+    def __init__(self, address: str, partition: int, abort_after: float = 0.05) -> None:
+        """A transaction that is given up has `abort_after` seconds for its records to arrive."""
         super().__init__(address)
-        self.partition = partition
+        self.partition, self.abort_after = partition, abort_after
         self.commits, self.aborts, self.restarts = 0, 0, 0
 
     def work(self) -> None:
@@ -112,7 +115,7 @@ class Copier(Load):
     def give_up(self, producer: Any) -> None:
         for _ in range(3):
             producer.produce("out", UNSEEN, partition=self.partition)
-        producer.flush(0.05)
+        producer.flush(self.abort_after)
         producer.abort_transaction(PATIENCE)
         self.aborts += 1
 
