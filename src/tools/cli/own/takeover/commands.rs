@@ -1,5 +1,7 @@
 //! The operator's commands that check, stop and start a node. Pure.
 
+use std::collections::BTreeMap;
+
 use super::plan::Software;
 use crate::cli::argparse::Parsed;
 use crate::cli::own::command::Failure;
@@ -42,11 +44,21 @@ impl Commands {
         })
     }
 
-    /// Makes sure that each command can be made for each node.
+    /// Makes sure that each command can be made for each node, and that it stops this node alone.
     pub(super) fn fit(&self, members: &[Member]) -> Result<(), Failure> {
         for template in self.check.iter().chain([&self.stop, &self.start]) {
             for member in members {
                 order::command(template, member).map_err(Failure::misread)?;
+            }
+        }
+        let mut stops = BTreeMap::new();
+        for member in members.iter().filter(|_| !self.stop.is_empty()) {
+            let stop = order::command(&self.stop, member).map_err(Failure::misread)?;
+            if let Some(other) = stops.insert(stop.clone(), member.id) {
+                return Err(Failure::misread(format!(
+                    "the same command would stop the nodes {other} and {}: {stop}. Use {{id}}, or --nodes",
+                    member.id
+                )));
             }
         }
         Ok(())
@@ -75,6 +87,15 @@ mod tests {
         assert_eq!(back.stop, "ssh {host} systemctl disable --now vltava");
         assert_eq!(back.start, "ssh {host} systemctl enable --now confluent-kafka");
         assert_eq!(back.check.as_deref(), Some("check --back"));
+    }
+
+    #[test]
+    fn nodes_on_one_host_need_commands_of_their_own() {
+        let member = |id| Member { id, host: "h".to_owned(), controller: None, votes: false };
+        let by_host = commands(Software::Vltava, &["--systemd"]).expect("nothing is missing");
+        assert!(by_host.fit(&[member(1)]).is_ok());
+        let why = by_host.fit(&[member(1), member(2)]).expect_err("one unit for two").why;
+        assert!(why.starts_with("the same command would stop the nodes 1 and 2"), "{why}");
     }
 
     #[test]

@@ -4,7 +4,8 @@
 //! operator's `commands`.
 //!
 //! The command keeps no state and changes no metadata: each run asks the nodes which program they are. So it can be
-//! interrupted at any moment, and go on or back from there. It never stops a node while another one is unwell.
+//! interrupted at any moment, and go on or back from there. It stops no node while another one is unwell, unless the
+//! operator forces the way back.
 
 mod check;
 mod commands;
@@ -12,7 +13,7 @@ mod plan;
 mod replacing;
 
 use std::collections::BTreeMap;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use serde_json::json;
 
@@ -36,6 +37,9 @@ const TOOL: Program = Program {
     commands: &[],
 };
 
+/// The time for the look at the cluster's obstacles. Without a quorum some requests only wait.
+const LOOK_MAX: Duration = Duration::from_secs(60);
+
 /// Runs the command and returns the exit code.
 pub(in crate::cli) fn run(args: &[String]) -> i32 {
     match args.split_first() {
@@ -52,14 +56,17 @@ async fn take_over(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failur
     let controllers = parsed.value("controller-config").map(client).transpose();
     let controllers = controllers.map_err(|thrown| Failure::misread(Failure::from(thrown).why))?;
     let seen = cluster_status::examine(cluster).await?;
+    if seen.active().is_none() && target == Software::Vltava {
+        return Err(Failure::new("no controller is active, and nothing was stopped"));
+    }
     let layout = Layout::from(&seen);
     let mut left = rolling::members(parsed, cluster, &layout).await?;
     let mut watcher = Watcher { cluster, controllers, patience };
-    let survey = survey(&mut watcher, &seen, &left, parsed.has("nodes")).await;
+    let survey = survey(&mut watcher, &seen, &left, parsed).await;
     let plan = survey.plan(target).map_err(Failure::new)?;
     left.retain(|member| !plan.kept.contains(&member.id));
     commands.fit(&left)?;
-    let obstacles = obstacles(&mut watcher, &seen, &commands, &left, target).await?;
+    let obstacles = obstacles(&mut watcher, &commands, &left, target).await?;
     // A node that is unwell now would make the stop of every other one look harmful. Those wait until it is back.
     let harm = Harm::of(&layout.with_recovered(&survey.unwell), &left);
     if parsed.has("dry-run") {
@@ -71,8 +78,9 @@ async fn take_over(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failur
         });
         return Ok(if obstacles.is_empty() { 0 } else { FAILED });
     }
-    if !obstacles.is_empty() {
-        return Err(Failure::new(format!("nothing was stopped\n{}", lines(&obstacles).trim_end())));
+    complain(&lines(&obstacles));
+    if !obstacles.is_empty() && !parsed.has("accept-obstacles") {
+        return Err(Failure::new("nothing was stopped. --accept-obstacles goes on all the same"));
     }
     harm.refuse_unless(parsed.has("accept-harm"))?;
     complain(&kept(&plan, target));
@@ -87,7 +95,7 @@ async fn survey(
     watcher: &mut Watcher<'_>,
     seen: &Seen,
     members: &[Member],
-    is_named: bool,
+    parsed: &Parsed,
 ) -> Survey {
     let mut software = BTreeMap::new();
     for member in members {
@@ -97,21 +105,27 @@ async fn survey(
         };
         software.insert(member.id, runs);
     }
-    Survey { software, unwell: seen.unwell_nodes(), has_quorum: seen.active().is_some(), is_named }
+    Survey {
+        software,
+        unwell: seen.unwell_nodes(),
+        has_quorum: seen.active().is_some(),
+        is_named: parsed.has("nodes"),
+        accepts_harm: parsed.has("accept-harm"),
+    }
 }
 
 /// The obstacles that the cluster shows, and the nodes that fail the operator's check.
 async fn obstacles(
     watcher: &mut Watcher<'_>,
-    seen: &Seen,
     commands: &Commands,
     left: &[Member],
     target: Software,
 ) -> Result<Vec<String>, Failure> {
     let mut found = Vec::new();
-    // Without a quorum some of the requests only wait, and the way back is most urgent.
-    if !left.is_empty() && seen.active().is_some() {
-        found = check::obstacles_of_cluster(watcher.cluster, target == Software::Kafka).await?;
+    if !left.is_empty() {
+        let look = check::obstacles_of_cluster(watcher.cluster, target == Software::Kafka);
+        let late = || Ok(vec!["the cluster does not describe itself in time".to_owned()]);
+        found = tokio::time::timeout(LOOK_MAX, look).await.unwrap_or_else(|_| late())?;
     }
     let Some(template) = &commands.check else { return Ok(found) };
     for member in left {

@@ -41,6 +41,8 @@ pub(super) struct Survey {
     pub(super) has_quorum: bool,
     /// Whether the operator has named the nodes.
     pub(super) is_named: bool,
+    /// Whether the operator accepts that partitions do not work meanwhile.
+    pub(super) accepts_harm: bool,
 }
 
 /// The work to do.
@@ -50,26 +52,36 @@ pub(super) struct Plan {
     pub(super) kept: BTreeSet<NodeId>,
     /// The nodes that are down. They are started at once.
     pub(super) down: BTreeSet<NodeId>,
-    /// A running node that is the only thing wrong with the cluster. Waiting for it would block the way back.
+    /// A running node that is the only thing wrong with the cluster, or that the operator blames. Waiting for it would
+    /// block the way back.
     pub(super) ailing: Option<NodeId>,
+    /// Whether the nodes were listed without an active controller, which alone knows all of them.
+    pub(super) is_partial: bool,
 }
 
 impl Survey {
     /// The plan that puts `target` on the nodes.
     pub(super) fn plan(&self, target: Software) -> Result<Plan, String> {
         let is_back = target == Software::Kafka;
-        let mut plan = Plan::default();
+        let is_forced = self.is_named && self.accepts_harm && self.software.len() == 1;
+        let mut plan = Plan { is_partial: !self.has_quorum, ..Plan::default() };
         for (&id, &software) in &self.software {
             let is_unwell = self.unwell.contains(&id);
+            let is_only_unwell = is_unwell && self.unwell.len() == 1 && self.has_quorum;
             match software {
                 Some(runs) if runs == target => _ = plan.kept.insert(id),
-                Some(_) if is_back && is_unwell && self.unwell.len() == 1 => plan.ailing = Some(id),
+                Some(_) if is_back && (is_forced || is_only_unwell) => plan.ailing = Some(id),
                 Some(_) => {}
                 None if is_unwell || !self.has_quorum => _ = plan.down.insert(id),
                 // It takes its turn, and only the cluster tells when it is back.
                 None if self.is_named => {}
                 None => return Err(out_of_reach(id)),
             }
+        }
+        if plan.is_partial && plan.down.is_empty() && plan.ailing.is_none() {
+            return Err(format!(
+                "no controller is active: start {target} on the controllers by hand"
+            ));
         }
         // A node may be down for a good reason. Only the operator knows that a takeover has left it so.
         match plan.down.first() {
@@ -96,7 +108,7 @@ mod tests {
 
     fn survey(software: [Option<Software>; 3], unwell: &[NodeId]) -> Survey {
         let (software, unwell) = ((1..).zip(software).collect(), unwell.iter().copied().collect());
-        Survey { software, unwell, has_quorum: true, is_named: false }
+        Survey { software, unwell, has_quorum: true, is_named: false, accepts_harm: false }
     }
 
     #[test]
@@ -130,6 +142,22 @@ mod tests {
         assert_eq!(ailing(&[2, 3], Kafka), Ok(None), "its stop could take the last replica");
         assert_eq!(ailing(&[3], Kafka), Ok(None));
         assert_eq!(ailing(&[3], Vltava), Ok(None), "the way there can wait");
+    }
+
+    #[test]
+    fn the_operator_can_force_one_node_back() {
+        // A faulty leader makes its followers look unwell.
+        let mut blamed = Survey { is_named: true, ..survey([Some(Vltava); 3], &[2, 3]) };
+        blamed.software.retain(|id, _| *id == 1);
+        assert_eq!(blamed.plan(Kafka).map(|plan| plan.ailing), Ok(None));
+        blamed.accepts_harm = true;
+        assert_eq!(blamed.plan(Kafka).map(|plan| plan.ailing), Ok(Some(1)));
+    }
+
+    #[test]
+    fn lost_controllers_of_their_own_are_left_to_the_operator() {
+        let lost = Survey { has_quorum: false, ..survey([Some(Vltava); 3], &[]) };
+        assert!(lost.plan(Kafka).is_err_and(|why| why.ends_with("on the controllers by hand")));
     }
 
     #[test]

@@ -36,6 +36,10 @@ impl Takeover<'_> {
         if let Some(member) = self.left.iter().find(|member| plan.ailing == Some(member.id)) {
             self.replace(&member.clone()).await?;
         }
+        if plan.is_partial {
+            self.left.clear();
+            return Err("the quorum is back: run the same command again for the other nodes".into());
+        }
         while !self.left.is_empty() {
             let active = self.watcher.await_well().await?.active();
             if let Some(index) = order::next(&self.left, active) {
@@ -79,27 +83,32 @@ impl Takeover<'_> {
             self.watcher.await_back(*id, end).await?;
             self.confirm(member).await
         };
-        started.await.map_err(|why| match target {
+        let is_confirmed = started.await.map_err(|why| match target {
             Software::Vltava => format!(
-                "{}\nto put Kafka on node {id} again, run the same command with --back --nodes {id}",
+                "{}\nto put Kafka on node {id} again, run the same command with --back --nodes {id}, or stop Vltava \
+                 and start Kafka on {host} by hand",
                 why.trim_end()
             ),
             Software::Kafka => why,
         })?;
         let took = report::since(began);
-        complain(&format!("node {id} runs {target} after {took}, and everything is in sync\n"));
+        let state = match is_confirmed {
+            true => format!("runs {target}"),
+            false => "cannot be asked for its program, and is back".to_owned(),
+        };
+        complain(&format!("node {id} {state} after {took}, and everything is in sync\n"));
         self.finish(*id);
         Ok(())
     }
 
-    /// Makes sure that the commands have started the right program, as far as the node can be reached.
-    async fn confirm(&mut self, member: &Member) -> Result<(), String> {
-        let Some(connection) = self.watcher.connect_anew(member).await else { return Ok(()) };
+    /// Makes sure that the commands have started the right program. False if the node cannot be asked.
+    async fn confirm(&mut self, member: &Member) -> Result<bool, String> {
+        let Some(connection) = self.watcher.connect_anew(member).await else { return Ok(false) };
         match software_at(&connection).await {
             Some(runs) if runs != self.target => {
                 Err(format!("node {} is back, but it runs {runs}: look at the commands", member.id))
             }
-            _ => Ok(()),
+            answer => Ok(answer.is_some()),
         }
     }
 

@@ -31,7 +31,7 @@ use crate::config::Config;
 use crate::metadata::Image;
 use crate::metadata::features::MetadataVersion;
 use judge::time::Estimate;
-use look::cluster::Facts;
+use look::cluster::{Facts, TOPIC_SETTINGS};
 use look::disks::Dir;
 use look::process::Process;
 use look::user::User;
@@ -83,11 +83,18 @@ pub(super) async fn obstacles_of_cluster(
 ) -> Result<Vec<String>, Failure> {
     let (mut facts, mut findings) = (Facts::default(), Findings::default());
     look::cluster::ask(cluster, &mut facts).await?;
+    if back {
+        // The failed disk may be the reason to go back.
+        facts.offline_dirs.clear();
+    }
     let way = if back { Way::Back(None) } else { Way::In };
     judge::cluster::judge(&facts, way, &Settings::new(), &mut findings);
     let line =
         |found: &report::Finding| format!("{}: {}. Next: {}", found.place, found.cause, found.next);
-    Ok(findings.of(Level::Obstacle).map(line).collect())
+    // Tiered and encrypted topics would pass unseen.
+    let unseen = facts.unknown.iter().filter(|(part, _)| part == TOPIC_SETTINGS);
+    let unseen = unseen.map(|(part, why)| format!("{part} are unknown: {why}"));
+    Ok(findings.of(Level::Obstacle).map(line).chain(unseen).collect())
 }
 
 async fn check(parsed: &Parsed) -> Result<i32, Failure> {

@@ -24,6 +24,9 @@ use crate::wire::messages::describe_configs::{
 use crate::wire::messages::describe_log_dirs::DescribeLogDirsRequest;
 use crate::wire::messages::list_config_resources::ListConfigResourcesRequest;
 
+/// The name of a part in [`Facts::unknown`].
+pub(crate) const TOPIC_SETTINGS: &str = "the settings of topics";
+
 /// The sources of a value in DescribeConfigs.
 const OF_TOPIC: i8 = 1;
 const OF_BROKER: i8 = 2;
@@ -282,7 +285,7 @@ pub(crate) async fn ask(cluster: &mut Cluster, facts: &mut Facts) -> Result<(), 
     }
     let topics: Vec<_> = metadata.topics.into_iter().filter_map(|topic| topic.name).collect();
     let outcome = ask_settings(cluster, ResourceType::TOPIC, &topics, &mut facts.topics).await;
-    facts.note("the settings of topics", outcome);
+    facts.note(TOPIC_SETTINGS, outcome);
     let request = ListConfigResourcesRequest {
         resource_types: vec![ResourceType::GROUP.0],
         ..Default::default()
