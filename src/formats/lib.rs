@@ -1,0 +1,4 @@
+//! The formats of records that have a schema. It uses no other crate of Vltava, so it compiles beside them.
+
+// Avro, Protobuf and JSON Schema: texts, compatibility, and records to JSON and back.
+pub mod schema;
