@@ -44,7 +44,7 @@ pub fn show(seconds: i64) -> String {
 }
 
 /// The days from 1970 to a date. Years begin in March here, so that a leap day is the last day of its year.
-const fn days(year: i64, month: i64, day: i64) -> i64 {
+pub const fn days(year: i64, month: i64, day: i64) -> i64 {
     let year = if month > 2 { year } else { year - 1 };
     let of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
     year * 365 + year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400) + of_year
@@ -52,7 +52,7 @@ const fn days(year: i64, month: i64, day: i64) -> i64 {
 }
 
 /// The year, month, day, hour, minute and second of a time.
-const fn parts(seconds: i64) -> [i64; 6] {
+pub const fn parts(seconds: i64) -> [i64; 6] {
     const DAYS_IN_400_YEARS: i64 = 146_097;
     let (days, second) = (seconds.div_euclid(DAY) + 719_468, seconds.rem_euclid(DAY));
     let (era, days) = (days.div_euclid(DAYS_IN_400_YEARS), days.rem_euclid(DAYS_IN_400_YEARS));
