@@ -1,5 +1,8 @@
 //! The commands that talk to a cluster or read its files. They need no node, and compile beside it.
 
+// The futures of the consumer are nested deeply.
+#![recursion_limit = "256"]
+
 use vltava_cluster::{metadata, quota, security};
 use vltava_network::{client, http, sasl, tls, transport};
 use vltava_protocol::{clock, encoding, error, java, random, re2, types, wire};

@@ -1,12 +1,12 @@
 //! Outbound connections: to other nodes, and from the tools to a cluster.
 //!
 //! Connects to nodes, sends requests, and finds leaders and coordinators. Decides nothing about Kafka's state, and
-//! prints nothing. The producer and the consumer of the tools have rules of their own and are in `cli`.
+//! prints nothing. The producer of the tools has rules of its own and is in `cli`.
 //!
 //! [`Connection`] is one socket: it numbers requests and matches responses to them. [`Pool`] is for nodes: one
 //! connection to each address, opened again when lost, without retries. [`Cluster`] is for tools: it finds nodes,
 //! leaders and coordinators by metadata, and retries errors that may pass. [`offsets`] has the requests that several
-//! tools share.
+//! tools share. [`consumer`] reads topics, also as a member of a group.
 //!
 //! # What must stay true
 //!
@@ -16,6 +16,7 @@
 
 pub mod cluster;
 pub mod connection;
+pub mod consumer;
 mod controllers;
 mod failure;
 pub mod meter;

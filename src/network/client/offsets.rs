@@ -205,7 +205,20 @@ pub async fn commit_positions(
     committer: &Committer,
     positions: &Positions,
 ) -> Result<(), ClientError> {
-    cluster.retry(async |cluster| commit_once(cluster, group, committer, positions).await).await
+    commit_with_metadata(cluster, group, committer, positions, &BTreeMap::new()).await
+}
+
+/// As [`commit_positions`], with a text for some of the partitions.
+pub async fn commit_with_metadata(
+    cluster: &mut Cluster,
+    group: &str,
+    committer: &Committer,
+    positions: &Positions,
+    metadata: &BTreeMap<TopicPartition, String>,
+) -> Result<(), ClientError> {
+    cluster
+        .retry(async |cluster| commit_once(cluster, group, committer, positions, metadata).await)
+        .await
 }
 
 async fn commit_once(
@@ -213,6 +226,7 @@ async fn commit_once(
     group: &str,
     committer: &Committer,
     positions: &Positions,
+    metadata: &BTreeMap<TopicPartition, String>,
 ) -> Result<(), ClientError> {
     use crate::wire::messages::offset_commit::{
         OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -225,6 +239,7 @@ async fn commit_once(
             partition_index,
             committed_offset,
             committed_leader_epoch,
+            committed_metadata: Some(metadata.get(place).cloned().unwrap_or_default()),
             ..Default::default()
         };
         (place, partition)

@@ -108,9 +108,9 @@ impl Endpoint {
         Self { proxies: Proxies::default(), ..self }
     }
 
-    /// The same server as an identity provider. A proxy for `http:` reads secrets and can replace keys, so only Java's
+    /// The same server as one that gets log-ins. A proxy for `http:` reads secrets and can replace keys, so only Java's
     /// switch names one: `HTTP_PROXY` is often set for all programs of a machine.
-    pub(crate) fn for_logins(mut self) -> Self {
+    pub fn for_logins(mut self) -> Self {
         self.proxies.forget_plain_variables();
         self
     }

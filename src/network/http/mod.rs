@@ -20,6 +20,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 pub use client::{Endpoint, Message, Request, Response, TIMEOUT};
 pub use head::Head;
+pub use pace::Peer;
 pub use server::{Body, Handler, Limits, Reply, Unread, Upload, serve};
 pub use url::{Url, unescaped};
 

@@ -1,9 +1,10 @@
 //! The time limits of a server's connection. hyper has none for a peer that takes nothing of a response.
 
+use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -90,9 +91,41 @@ impl Pace {
     }
 }
 
+/// The other end of a server's connection.
+#[derive(Clone)]
+pub struct Peer(Arc<Mutex<Socket>>);
+
+struct Socket {
+    stream: Box<dyn Stream>,
+    /// The first byte of the next request, which [`Peer::gone`] has read.
+    ahead: Option<u8>,
+}
+
+impl Peer {
+    pub(super) fn new(stream: Box<dyn Stream>) -> Self {
+        Self(Arc::new(Mutex::new(Socket { stream, ahead: None })))
+    }
+
+    /// Ends when the peer closes its side of the connection. For a handler that has read the whole request: hyper does
+    /// not look at the connection then.
+    pub async fn gone(&self) {
+        poll_fn(|cx| {
+            let mut socket = self.0.lock();
+            if socket.ahead.is_none() {
+                let mut byte = [0];
+                let mut room = ReadBuf::new(&mut byte);
+                let read = ready!(Pin::new(&mut socket.stream).poll_read(cx, &mut room));
+                socket.ahead = read.ok().and_then(|()| room.filled().first().copied());
+            }
+            if socket.ahead.is_some() { Poll::Pending } else { Poll::Ready(()) }
+        })
+        .await;
+    }
+}
+
 /// A stream that tells a [`Pace`] of its progress.
 pub(super) struct Paced {
-    pub(super) stream: Box<dyn Stream>,
+    pub(super) peer: Peer,
     pub(super) pace: Arc<Mutex<Pace>>,
 }
 
@@ -106,12 +139,19 @@ impl Paced {
 
 impl AsyncRead for Paced {
     fn poll_read(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         room: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let before = room.filled().len();
-        let read = Pin::new(&mut self.stream).poll_read(cx, room);
+        let mut socket = self.peer.0.lock();
+        let read = match socket.ahead.take_if(|_| room.remaining() > 0) {
+            Some(byte) => {
+                room.put_slice(&[byte]);
+                Poll::Ready(Ok(()))
+            }
+            None => Pin::new(&mut socket.stream).poll_read(cx, room),
+        };
         if room.filled().len() > before {
             self.pace.lock().received();
         }
@@ -129,11 +169,11 @@ impl AsyncWrite for Paced {
     }
 
     fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         pieces: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let sent = Pin::new(&mut self.stream).poll_write_vectored(cx, pieces);
+        let sent = Pin::new(&mut self.peer.0.lock().stream).poll_write_vectored(cx, pieces);
         self.note(sent)
     }
 
@@ -142,16 +182,16 @@ impl AsyncWrite for Paced {
         true
     }
 
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let flushed = Pin::new(&mut self.stream).poll_flush(cx);
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let flushed = Pin::new(&mut self.peer.0.lock().stream).poll_flush(cx);
         if matches!(flushed, Poll::Ready(Ok(()))) {
             self.pace.lock().flushed();
         }
         self.note(flushed)
     }
 
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let ended = Pin::new(&mut self.stream).poll_shutdown(cx);
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let ended = Pin::new(&mut self.peer.0.lock().stream).poll_shutdown(cx);
         self.note(ended)
     }
 }

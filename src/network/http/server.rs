@@ -13,9 +13,10 @@ use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
+use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::pace::{Pace, Paced};
+use super::pace::{Pace, Paced, Peer};
 use super::{Head, Stream, explain};
 
 /// A body leaves in pieces of this size.
@@ -41,6 +42,7 @@ pub type Handler<'a> = dyn Fn(Head, Upload) -> Pin<Box<dyn Future<Output = Reply
 pub struct Upload {
     incoming: Incoming,
     piece_max: Duration,
+    peer: Peer,
 }
 
 /// The reason why the body of a request was not read.
@@ -55,6 +57,17 @@ pub enum Unread {
 }
 
 impl Upload {
+    /// The sender, to notice that it goes while its answer is made.
+    pub fn peer(&self) -> Peer {
+        self.peer.clone()
+    }
+
+    /// The next piece of the body, or none at its end. The caller limits the time and the size.
+    pub async fn piece(&mut self) -> Result<Option<Bytes>, Unread> {
+        let Some(frame) = self.incoming.frame().await else { return Ok(None) };
+        Ok(Some(frame.map_err(|_| Unread::Broken)?.into_data().unwrap_or_default()))
+    }
+
     /// The whole body, if it has at most `bytes_max` and arrives within `time_max`.
     pub async fn read(mut self, bytes_max: usize, time_max: Duration) -> Result<Vec<u8>, Unread> {
         if self.incoming.size_hint().lower() > bytes_max as u64 {
@@ -63,9 +76,8 @@ impl Upload {
         let reading = async {
             let mut body = Vec::new();
             loop {
-                let frame = timeout(self.piece_max, self.incoming.frame()).await;
-                let Some(frame) = frame.map_err(|_| Unread::TooSlow)? else { return Ok(body) };
-                let piece = frame.map_err(|_| Unread::Broken)?.into_data().unwrap_or_default();
+                let piece = timeout(self.piece_max, self.piece()).await;
+                let Some(piece) = piece.map_err(|_| Unread::TooSlow)?? else { return Ok(body) };
                 if body.len() + piece.len() > bytes_max {
                     return Err(Unread::TooLong);
                 }
@@ -90,10 +102,12 @@ pub struct Reply {
     pub patience: Duration,
 }
 
+/// Makes the next piece of a response; an empty one is the end.
+type Next = dyn FnMut(&mut Context<'_>) -> Poll<Vec<u8>>;
+
 /// The content of a response, piece by piece.
 pub struct Body {
-    /// Makes the next piece; an empty one is the end.
-    next: Box<dyn FnMut() -> Vec<u8>>,
+    next: Box<Next>,
     /// The bytes that are left, if that is known.
     left: Option<usize>,
 }
@@ -102,25 +116,46 @@ impl Body {
     /// A content of a known length.
     pub fn whole(bytes: Vec<u8>) -> Self {
         let (length, mut at) = (bytes.len(), 0);
-        let next = move || {
+        let next = move |_: &mut Context<'_>| {
             let from = at;
             at = length.min(from + PIECE_BYTES);
-            bytes[from..at].to_vec()
+            Poll::Ready(bytes[from..at].to_vec())
         };
         Self { next: Box::new(next), left: Some(length) }
     }
 
     /// A content that is made while it is sent. An empty piece is its end.
-    pub fn in_pieces(next: impl FnMut() -> Vec<u8> + 'static) -> Self {
+    pub fn in_pieces(mut next: impl FnMut() -> Vec<u8> + 'static) -> Self {
+        Self { next: Box::new(move |_| Poll::Ready(next())), left: None }
+    }
+
+    /// A content whose pieces are sent as they arrive. It ends when their sender is dropped.
+    pub fn streamed(mut pieces: mpsc::Receiver<Vec<u8>>) -> Self {
+        let next = move |cx: &mut Context<'_>| pieces.poll_recv(cx).map(Option::unwrap_or_default);
         Self { next: Box::new(next), left: None }
+    }
+
+    /// The same content of a known length, which tells `sent` when its last piece leaves.
+    pub fn reporting(self, sent: oneshot::Sender<()>) -> Self {
+        let Self { mut next, left } = self;
+        let (mut sent, mut unsent) = (Some(sent), left.unwrap_or(usize::MAX));
+        let next = move |cx: &mut Context<'_>| {
+            let piece = ready!(next(cx));
+            unsent -= piece.len();
+            if let Some(sent) = sent.take_if(|_| unsent == 0) {
+                let _ = sent.send(());
+            }
+            Poll::Ready(piece)
+        };
+        Self { next: Box::new(next), left }
     }
 
     /// The same content, which keeps `permit` until its last piece leaves.
     pub fn holding(self, permit: impl Sized + 'static) -> Self {
         let Self { mut next, left } = self;
-        let next = move || {
+        let next = move |cx: &mut Context<'_>| {
             let _held = &permit;
-            next()
+            next(cx)
         };
         Self { next: Box::new(next), left }
     }
@@ -144,9 +179,10 @@ impl hyper::body::Body for Sending {
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
         if let Some(pause) = &mut self.pause {
             ready!(pause.as_mut().poll(cx));
+            self.pause = None;
         }
+        let piece = ready!((self.body.next)(cx));
         self.pause = Some(Box::pin(tokio::task::yield_now()));
-        let piece = (self.body.next)();
         self.body.left = self.body.left.map(|left| left - piece.len());
         Poll::Ready((!piece.is_empty()).then(|| Ok(Frame::data(piece.into()))))
     }
@@ -174,8 +210,9 @@ pub async fn serve(
     handler: &Handler<'_>,
 ) -> Result<(), String> {
     let pace = Arc::new(Mutex::new(Pace::new(limits)));
-    let stream: Box<dyn Stream> = Box::new(Paced { stream, pace: pace.clone() });
-    let service = service_fn(|request| respond(request, limits, handler, &pace));
+    let peer = Peer::new(stream);
+    let stream: Box<dyn Stream> = Box::new(Paced { peer: peer.clone(), pace: pace.clone() });
+    let service = service_fn(|request| respond(request, limits, handler, &pace, &peer));
     let mut builder = Builder::new();
     // A peer may close its side after the request, as `nc` does.
     builder.half_close(true).keep_alive(limits.idle_max.is_some()).title_case_headers(true);
@@ -200,6 +237,7 @@ async fn respond(
     limits: Limits,
     handler: &Handler<'_>,
     pace: &Arc<Mutex<Pace>>,
+    peer: &Peer,
 ) -> Result<hyper::Response<Sending>, hyper::http::Error> {
     pace.lock().handle();
     let (parts, incoming) = request.into_parts();
@@ -209,7 +247,8 @@ async fn respond(
         // The cookies of other programs on this host need not be ASCII.
         head = head.with(&[(name.as_str(), &*String::from_utf8_lossy(value.as_bytes()))]);
     }
-    let reply = handler(head, Upload { incoming, piece_max: limits.piece_max }).await;
+    let upload = Upload { incoming, piece_max: limits.piece_max, peer: peer.clone() };
+    let reply = handler(head, upload).await;
     pace.lock().send(reply.deadline, reply.patience);
     let mut response = hyper::Response::builder().status(reply.status);
     for (name, value) in reply.headers {

@@ -338,10 +338,15 @@ pub(super) struct IncludeList {
 }
 
 impl IncludeList {
+    /// The regular expression that a list stands for.
+    pub(super) fn expression(text: &str) -> String {
+        let text = text.trim().replace(',', "|").replace(' ', "");
+        text.trim_start_matches(['"', '\'']).trim_end_matches(['"', '\'']).to_owned()
+    }
+
     /// The error is Java's.
     pub(super) fn new(text: &str) -> Result<Self, Exception> {
-        let text = text.trim().replace(',', "|").replace(' ', "");
-        let text = text.trim_start_matches(['"', '\'']).trim_end_matches(['"', '\'']).to_owned();
+        let text = Self::expression(text);
         match Pattern::new(&text) {
             Some(pattern) => Ok(Self { text, pattern }),
             None => Err(runtime_exception(format!("{text} is an invalid regex."))),

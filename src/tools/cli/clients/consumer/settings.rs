@@ -1,131 +1,56 @@
-//! The settings of a consumer, checked against each other as Kafka's client does, and the topics that it reads.
+//! The settings of a tool's consumer, from its properties and checked against each other as Kafka's client does.
 
+use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
-use super::assignors::Assignor;
 use crate::cli::clients::client_config::{Client, ClientConfig, config_exception, invalid};
 use crate::cli::options::Exception;
-use crate::cli::tool::Properties;
-use crate::client::offsets::{EARLIEST, LATEST};
+use crate::cli::tool::{IncludeList, Properties};
+use crate::client::consumer::{self, Assignor, Protocol};
+pub(in crate::cli) use crate::client::consumer::{Reset, Start, Subject};
 use crate::config::parse_duration;
-use crate::types::{Millis, Offset, PartitionId};
 
-/// The topics or partitions to read.
-#[derive(Clone, Debug)]
-pub(in crate::cli) enum Subject {
-    /// A topic.
-    Topic(String),
-    /// The topics whose names match a pattern.
-    Include(String),
-    /// One partition, without a group.
-    Partition(String, PartitionId, Start),
-    /// All partitions of a topic, without a group.
-    Whole(String, Start),
-}
+/// The Java package of Kafka's assignors.
+const PACKAGE: &str = "org.apache.kafka.clients.consumer.";
 
-/// Where to begin.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::cli) enum Start {
-    At(Offset),
-    Time(Millis),
-}
-
-/// `auto.offset.reset`: where to begin without a committed offset, or when it is out of range.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::cli) enum Reset {
-    Earliest,
-    Latest,
-    /// At the first record that is younger than this (KIP-1106).
-    Younger(Millis),
-}
-
-impl Reset {
-    /// The setting's value; none means that a missing offset is an error.
-    pub(in crate::cli) fn parse(text: &str) -> Result<Option<Self>, Exception> {
-        match text {
-            "earliest" => return Ok(Some(Self::Earliest)),
-            "latest" => return Ok(Some(Self::Latest)),
-            "none" => return Ok(None),
-            _ => {}
-        }
-        let age = text.strip_prefix("by_duration:").and_then(parse_duration);
-        age.map(|age| Some(Self::Younger(age))).ok_or_else(|| {
-            let why = format!(
-                "Invalid value `{text}` for configuration auto.offset.reset. The value must be either 'earliest', \
-                 'latest', 'none' or of the format 'by_duration:<PnDTnHnMn.nS.>'."
-            );
-            invalid("auto.offset.reset", text, &why)
-        })
-    }
-
-    /// The time to look the offset up by.
-    pub(super) fn time(self, now: Millis) -> Millis {
-        match self {
-            Self::Earliest => EARLIEST,
-            Self::Latest => LATEST,
-            // Times below zero have a meaning of their own.
-            Self::Younger(age) => now.saturating_sub(age).max(0),
-        }
-    }
-}
-
-/// The rebalance protocol of a group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::cli) enum Protocol {
-    /// One of the members assigns the partitions.
-    Classic,
-    /// The coordinator assigns them (KIP-848).
-    Consumer,
-}
-
-/// See the module. The names are those of the settings.
+/// See the module.
 #[derive(Clone, Debug)]
 pub(in crate::cli) struct Settings {
     /// The settings of connections.
     pub(super) config: ClientConfig,
-    pub(in crate::cli) client_id: String,
-    pub(in crate::cli) subject: Subject,
-    pub(in crate::cli) group: Option<String>,
-    pub(in crate::cli) instance: Option<String>,
-    pub(in crate::cli) protocol: Protocol,
-    /// The strategies of a classic group, the most wanted first.
-    pub(super) assignors: Vec<Assignor>,
-    /// The coordinator's strategy.
-    pub(super) remote_assignor: Option<String>,
-    pub(super) session_timeout_ms: i32,
-    /// The interval between the heartbeats of a classic group's member.
-    pub(super) heartbeat_interval: Duration,
-    /// The time in which all members must join again after a change.
-    pub(super) rebalance_timeout_ms: i32,
-    pub(in crate::cli) reset: Option<Reset>,
-    /// Whether records of transactions are read only once they are committed.
-    pub(super) committed_only: bool,
-    pub(in crate::cli) auto_commit: bool,
-    pub(super) commit_interval: Duration,
-    /// The age at which metadata is asked for again although nothing was wrong with it.
-    pub(super) metadata_max_age: Duration,
-    pub(super) allow_auto_create_topics: bool,
-    pub(super) exclude_internal_topics: bool,
-    pub(in crate::cli) partition_bytes: i32,
-    pub(super) fetch_bytes: i32,
-    pub(super) max_wait_ms: i32,
-    pub(super) min_bytes: i32,
+    pub(super) reading: consumer::Settings,
+}
+
+impl Deref for Settings {
+    type Target = consumer::Settings;
+
+    fn deref(&self) -> &Self::Target {
+        &self.reading
+    }
+}
+
+impl DerefMut for Settings {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.reading
+    }
 }
 
 impl Settings {
-    /// The settings in `properties`, and the consumer's defaults for all others.
+    /// The settings in `properties`, and the consumer's defaults for all others. A pattern is an include list.
     pub(in crate::cli) fn new(
         subject: Subject,
         properties: &Properties,
     ) -> Result<Self, Exception> {
         let config = ClientConfig::new(Client::Consumer, properties)?;
-        let reset = Reset::parse(config.auto_offset_reset().unwrap_or_default())?;
+        let reset = reset(config.auto_offset_reset().unwrap_or_default())?;
         let protocol = protocol(&config)?;
         let group = config.group_id().map(str::to_owned);
         check_group(&config, group.as_deref(), protocol)?;
-        Ok(Self {
-            client_id: config.client_id("consumer-1").to_owned(),
-            subject,
+        let subject = match subject {
+            Subject::Include(list) => Subject::Include(IncludeList::expression(&list)),
+            other => other,
+        };
+        let reading = consumer::Settings {
             group,
             instance: config.group_instance_id().map(str::to_owned),
             protocol,
@@ -138,6 +63,7 @@ impl Settings {
             committed_only: config.isolation_level() == Some("read_committed"),
             auto_commit: config.enable_auto_commit(),
             commit_interval: config.auto_commit_interval(),
+            commit_timeout: config.default_api_timeout(),
             metadata_max_age: config.metadata_max_age(),
             allow_auto_create_topics: config.allow_auto_create_topics(),
             exclude_internal_topics: config.exclude_internal_topics(),
@@ -145,9 +71,28 @@ impl Settings {
             fetch_bytes: config.fetch_max_bytes(),
             max_wait_ms: config.fetch_max_wait_ms(),
             min_bytes: config.fetch_min_bytes(),
-            config,
-        })
+            ..consumer::Settings::new(subject)
+        };
+        Ok(Self { config, reading })
     }
+}
+
+/// The value of `auto.offset.reset`; none means that a missing offset is an error.
+fn reset(text: &str) -> Result<Option<Reset>, Exception> {
+    match text {
+        "earliest" => return Ok(Some(Reset::Earliest)),
+        "latest" => return Ok(Some(Reset::Latest)),
+        "none" => return Ok(None),
+        _ => {}
+    }
+    let age = text.strip_prefix("by_duration:").and_then(parse_duration);
+    age.map(|age| Some(Reset::Younger(age))).ok_or_else(|| {
+        let why = format!(
+            "Invalid value `{text}` for configuration auto.offset.reset. The value must be either 'earliest', \
+             'latest', 'none' or of the format 'by_duration:<PnDTnHnMn.nS.>'."
+        );
+        invalid("auto.offset.reset", text, &why)
+    })
 }
 
 /// The protocol that `group.protocol` names. Settings of the other protocol must not be given.
@@ -202,8 +147,33 @@ fn assignors(config: &ClientConfig) -> Result<Vec<Assignor>, Exception> {
     if !config.is_given(NAME) {
         return Ok(vec![Assignor::Range]);
     }
-    Assignor::list(config.partition_assignment_strategy())
+    assignors_of(config.partition_assignment_strategy())
         .map_err(|thrown| config.not_constructed(&thrown))
+}
+
+/// The assignors of these classes, in order. Kafka's others are left out, as long as one is left.
+fn assignors_of(classes: &[String]) -> Result<Vec<Assignor>, Exception> {
+    let mut assignors = Vec::new();
+    for class in classes {
+        match class.strip_prefix(PACKAGE) {
+            Some("RangeAssignor") => assignors.push(Assignor::Range),
+            Some("RoundRobinAssignor") => assignors.push(Assignor::RoundRobin),
+            Some("StickyAssignor" | "CooperativeStickyAssignor") => {}
+            _ => {
+                let why = format!("{class} ClassNotFoundException exception occurred");
+                let mut thrown = Exception::new("org.apache.kafka.common.KafkaException", why);
+                thrown.causes.push(format!("java.lang.ClassNotFoundException: {class}"));
+                return Err(thrown);
+            }
+        }
+    }
+    if assignors.is_empty() {
+        return Err(config_exception(
+            "partition.assignment.strategy must name RangeAssignor or RoundRobinAssignor: this tool has no others."
+                .to_owned(),
+        ));
+    }
+    Ok(assignors)
 }
 
 #[cfg(test)]
@@ -240,8 +210,18 @@ mod tests {
             let says = format!("Invalid value {text} for configuration auto.offset.reset: ");
             assert!(why.starts_with(&says), "{why}");
         }
-        assert_eq!(Reset::Younger(7).time(10), 3);
-        assert_eq!(Reset::Younger(7).time(1), 0);
+    }
+
+    #[test]
+    fn assignors_are_named_by_their_classes() {
+        let list = |names: &[&str]| {
+            let classes = names.iter().map(|name| format!("{PACKAGE}{name}"));
+            assignors_of(&classes.collect::<Vec<_>>())
+        };
+        let all = ["RoundRobinAssignor", "CooperativeStickyAssignor", "RangeAssignor"];
+        assert_eq!(list(&all), Ok(vec![Assignor::RoundRobin, Assignor::Range]));
+        assert!(list(&["StickyAssignor"]).is_err() && list(&[]).is_err());
+        assert!(assignors_of(&["mine".to_owned()]).is_err());
     }
 
     #[test]

@@ -65,7 +65,9 @@ pub(super) fn parse(usage: &Usage, args: &[String]) -> Result<Options, Stop> {
         }
     }
     let mut settings = Settings::new(subject, &consumer)?;
-    settings.group = settings.group.filter(|_| !matches!(settings.subject, Subject::Partition(..)));
+    if matches!(settings.subject, Subject::Partition(..)) {
+        settings.group = None;
+    }
     let not_negative = |number: Option<i64>| number.and_then(|number| u64::try_from(number).ok());
     Ok(Options {
         consumer: settings,
@@ -220,10 +222,10 @@ mod tests {
         assert_eq!(options("--from-beginning").consumer.reset, Some(Reset::Earliest));
         let plain = options("").consumer;
         assert_eq!((plain.reset, plain.auto_commit), (Some(Reset::Latest), false));
-        assert!(plain.group.is_some_and(|group| group.starts_with("console-consumer-")));
+        assert!(plain.group.as_ref().is_some_and(|group| group.starts_with("console-consumer-")));
         assert!(options("--group g").consumer.auto_commit);
         let one = options("--partition 2 --offset 7").consumer;
         let Subject::Partition(_, 2, start) = one.subject else { panic!("a partition") };
-        assert_eq!((start, one.group), (Start::At(7), None));
+        assert_eq!((start, &one.group), (Start::At(7), &None));
     }
 }

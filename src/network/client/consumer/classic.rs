@@ -2,7 +2,9 @@
 //! leaves.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use super::assignors::{Assignor, Name};
 use super::member::Change;
@@ -103,6 +105,10 @@ impl ClassicMember {
             _ => return false,
         }
         true
+    }
+
+    pub(super) const fn committer(&self) -> &Committer {
+        &self.committer
     }
 
     pub(super) fn is_removed(&self) -> bool {

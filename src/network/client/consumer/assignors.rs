@@ -2,12 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::cli::clients::client_config::config_exception;
-use crate::cli::options::Exception;
 use crate::types::PartitionId;
-
-/// The Java package of Kafka's assignors.
-const PACKAGE: &str = "org.apache.kafka.clients.consumer.";
 
 /// A member, in the order of the strategies: static members come first, by their instance ids. Their member ids change
 /// with each start, and their partitions should not.
@@ -32,37 +27,14 @@ pub(super) type Subscriptions = BTreeMap<Name, Vec<String>>;
 
 /// An assignment strategy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::cli) enum Assignor {
+pub enum Assignor {
+    /// Adjacent partitions of each topic.
     Range,
+    /// The partitions of all topics in turn.
     RoundRobin,
 }
 
 impl Assignor {
-    /// The assignors of these classes, in order. Kafka's others are left out, as long as one is left.
-    pub(super) fn list(classes: &[String]) -> Result<Vec<Self>, Exception> {
-        let mut assignors = Vec::new();
-        for class in classes {
-            match class.strip_prefix(PACKAGE) {
-                Some("RangeAssignor") => assignors.push(Self::Range),
-                Some("RoundRobinAssignor") => assignors.push(Self::RoundRobin),
-                Some("StickyAssignor" | "CooperativeStickyAssignor") => {}
-                _ => {
-                    let why = format!("{class} ClassNotFoundException exception occurred");
-                    let mut thrown = Exception::new("org.apache.kafka.common.KafkaException", why);
-                    thrown.causes.push(format!("java.lang.ClassNotFoundException: {class}"));
-                    return Err(thrown);
-                }
-            }
-        }
-        if assignors.is_empty() {
-            return Err(config_exception(
-                "partition.assignment.strategy must name RangeAssignor or RoundRobinAssignor: this tool has no others."
-                    .to_owned(),
-            ));
-        }
-        Ok(assignors)
-    }
-
     /// The name in the protocol.
     pub(super) fn name(self) -> &'static str {
         match self {
@@ -184,17 +156,5 @@ mod tests {
         );
         assert_eq!(assigned[&name("b")], BTreeMap::from([("t".into(), vec![1])]));
         assert!(assigned[&name("c")].is_empty());
-    }
-
-    #[test]
-    fn classes() {
-        let list = |names: &[&str]| {
-            let classes = names.iter().map(|name| format!("{PACKAGE}{name}"));
-            Assignor::list(&classes.collect::<Vec<_>>())
-        };
-        let all = ["RoundRobinAssignor", "CooperativeStickyAssignor", "RangeAssignor"];
-        assert_eq!(list(&all), Ok(vec![Assignor::RoundRobin, Assignor::Range]));
-        assert!(list(&["StickyAssignor"]).is_err() && list(&[]).is_err());
-        assert!(Assignor::list(&["mine".to_owned()]).is_err());
     }
 }

@@ -11,27 +11,29 @@ use crate::types::{LeaderEpoch, Offset, TopicPartition};
 use crate::wire::messages::fetch::AbortedTransaction;
 use crate::wire::records::{BatchHeader, ControlType, Record, RecordsError, split};
 
-/// The largest size of an unpacked batch, in bytes.
+/// The largest size of an unpacked batch, in bytes, unless the caller has a limit of its own.
 const UNPACKED_BYTES_MAX: usize = 1 << 30;
 
 /// The part of a fetch response that belongs to one partition.
 #[derive(Clone, Debug)]
-pub(in crate::cli) struct Chunk {
-    pub(in crate::cli) place: TopicPartition,
+pub struct Chunk {
+    /// The partition.
+    pub place: TopicPartition,
     /// The fetch offset. The broker may send earlier records of the same batch.
-    pub(super) position: Offset,
+    pub position: Offset,
     pub(super) bytes: Bytes,
     /// The aborted transactions whose records are left out.
     pub(super) aborted: Option<Vec<AbortedTransaction>>,
 }
 
 impl Chunk {
-    pub(in crate::cli) fn new(place: TopicPartition, position: Offset, bytes: Bytes) -> Self {
+    /// The records in `bytes` from `position` on.
+    pub fn new(place: TopicPartition, position: Offset, bytes: Bytes) -> Self {
         Self { place, position, bytes, aborted: None }
     }
 
     /// The same without the records of these transactions.
-    pub(in crate::cli) fn without(self, aborted: Option<Vec<AbortedTransaction>>) -> Self {
+    pub fn without(self, aborted: Option<Vec<AbortedTransaction>>) -> Self {
         Self { aborted, ..self }
     }
 
@@ -41,7 +43,7 @@ impl Chunk {
     }
 
     /// The offset behind the last record.
-    pub(super) fn end(&self) -> Result<Offset, ClientError> {
+    pub fn end(&self) -> Result<Offset, ClientError> {
         let mut end = self.position;
         for batch in split(&self.bytes) {
             end = end.max(batch.map_err(wrong)?.header().next_offset());
@@ -57,7 +59,7 @@ impl Chunk {
     }
 
     /// The ranges of offsets that have records, in order. Only batches that lack some are unpacked.
-    pub(in crate::cli) fn filled(&self) -> Result<Vec<(Offset, Offset)>, ClientError> {
+    pub fn filled(&self) -> Result<Vec<(Offset, Offset)>, ClientError> {
         let mut ranges: Vec<(Offset, Offset)> = Vec::new();
         let mut add = |first: Offset, last: Offset| match ranges.last_mut() {
             Some(before) if before.1.checked_add(1) == Some(first) => before.1 = last,
@@ -83,8 +85,17 @@ impl Chunk {
 
     /// Calls `see` with each record and the header of its batch, until it breaks. Returns the offset behind the last
     /// record that `see` has taken.
-    pub(in crate::cli) fn records(
+    pub fn records(
         &self,
+        see: impl FnMut(&BatchHeader, &Record<'_>) -> ControlFlow<()>,
+    ) -> Result<Offset, ClientError> {
+        self.records_within(UNPACKED_BYTES_MAX, see)
+    }
+
+    /// The same, but a batch that unpacks to more than `bytes_max` is an error.
+    pub fn records_within(
+        &self,
+        bytes_max: usize,
         mut see: impl FnMut(&BatchHeader, &Record<'_>) -> ControlFlow<()>,
     ) -> Result<Offset, ClientError> {
         let mut aborted = self.aborted.clone().unwrap_or_default();
@@ -111,7 +122,7 @@ impl Chunk {
                 && aborting.contains(&header.producer_id);
             if !left_out {
                 batch.check_crc().map_err(wrong)?;
-                let payload = batch.payload(UNPACKED_BYTES_MAX).map_err(wrong)?;
+                let payload = batch.payload(bytes_max).map_err(wrong)?;
                 for record in payload.records() {
                     let record = record.map_err(wrong)?;
                     if header.is_control() {

@@ -3,12 +3,12 @@
 //! After a change a classic member joins again and gets all partitions anew. A member of the consumer protocol receives
 //! its new assignment with a heartbeat.
 
-use std::time::Instant;
+use tokio::time::Instant;
 
 use super::classic::ClassicMember;
 use super::modern::ModernMember;
 use super::settings::{Protocol, Settings};
-use crate::client::offsets::Positions;
+use crate::client::offsets::{Committer, Positions};
 use crate::client::{ClientError, Cluster};
 use crate::types::TopicPartition;
 
@@ -103,6 +103,15 @@ impl Member {
             Self::Classic(member) => member.is_removed(),
             Self::Modern(member) => member.is_fenced(),
         }
+    }
+
+    /// The member as the sender of a commit; none if the group has removed it.
+    pub(super) fn committer(&self) -> Option<&Committer> {
+        let committer = match self {
+            Self::Classic(member) => member.committer(),
+            Self::Modern(member) => member.committer(),
+        };
+        (!self.is_removed()).then_some(committer)
     }
 
     /// The time of the next heartbeat.

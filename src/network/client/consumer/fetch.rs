@@ -4,11 +4,11 @@
 //! whose log was truncated says where the consumer must go on (KIP-320).
 
 use std::collections::BTreeMap;
-use std::time::Instant;
+
+use tokio::time::Instant;
 
 use super::positions::Position;
-use super::{Chunk, Consumer, Failure};
-use crate::cli::options::Exception;
+use super::{Chunk, Consumer, ConsumerError};
 use crate::client::ClientError;
 use crate::client::offsets::Positions;
 use crate::error::ErrorCode;
@@ -21,16 +21,14 @@ use crate::wire::messages::fetch::{
 const NAMED_VERSION_MAX: i16 = 12;
 /// The first version of Fetch with the epoch of the last record.
 const LAST_EPOCH_VERSION_MIN: i16 = 12;
-/// The size of buffered chunks from which on no more is fetched, in bytes.
-const BUFFERED_BYTES_MAX: usize = 16 << 20;
 
 /// The response to a fetch, with the node that sent it.
 pub(super) type Fetched = (NodeId, Result<FetchResponse, ClientError>);
 
 impl Consumer {
     /// Fetches from every leader without a fetch under way, unless enough is buffered.
-    pub(super) async fn start_fetches(&mut self) -> Result<(), Failure> {
-        if self.buffered_bytes >= BUFFERED_BYTES_MAX || !self.assigned {
+    pub(super) async fn start_fetches(&mut self) -> Result<(), ConsumerError> {
+        if self.buffered_bytes >= self.settings.buffered_bytes_max || !self.assigned {
             return Ok(());
         }
         let mut leaders: BTreeMap<NodeId, Positions> = BTreeMap::new();
@@ -106,7 +104,7 @@ impl Consumer {
         &mut self,
         asked: &Positions,
         answer: FetchResponse,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), ConsumerError> {
         ClientError::check(answer.error_code, None)?;
         for topic in answer.responses {
             // Topics have names before version 13, and ids from then on.
@@ -134,10 +132,10 @@ impl Consumer {
         place: TopicPartition,
         offset: Offset,
         partition: PartitionData,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), ConsumerError> {
         if partition.error_code == ErrorCode::OffsetOutOfRange.code() {
             let why = format!("Fetch position {offset} is out of range for partition {place}");
-            self.require_reset("OffsetOutOfRangeException", why)?;
+            self.require_reset(ConsumerError::OutOfRange(why))?;
             let reset = Position::Time(self.reset_of(&place)?);
             self.seek(place, reset);
             return Ok(());
@@ -168,23 +166,19 @@ impl Consumer {
         place: TopicPartition,
         offset: Offset,
         (end, epoch): (Offset, LeaderEpoch),
-    ) -> Result<(), Failure> {
+    ) -> Result<(), ConsumerError> {
         if end < offset {
             let why =
                 format!("The log of {place} was truncated to {end}, below the position {offset}");
             tracing::warn!("{why}");
-            self.require_reset("LogTruncationException", why)?;
+            self.require_reset(ConsumerError::Truncated(why))?;
         }
         self.seek(place, Position::At(end.min(offset), epoch));
         Ok(())
     }
 
-    /// Fails with the consumer's exception `class` if `auto.offset.reset` is `none`.
-    fn require_reset(&self, class: &str, why: String) -> Result<(), Failure> {
-        if self.settings.reset.is_some() {
-            return Ok(());
-        }
-        let class = format!("org.apache.kafka.clients.consumer.{class}");
-        Err(Failure::Thrown(Exception::new(&class, why)))
+    /// Fails with `error` if `auto.offset.reset` is `none`.
+    fn require_reset(&self, error: ConsumerError) -> Result<(), ConsumerError> {
+        if self.settings.reset.is_some() { Ok(()) } else { Err(error) }
     }
 }

@@ -1,15 +1,17 @@
 //! Finds the topics and partitions to read, and joins the group for its share of them. Repeats that from time to time:
 //! topics and partitions may appear later.
 
-use std::time::{Duration, Instant};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use super::member::Member;
 use super::settings::Subject;
-use super::{Consumer, Event, Failure};
-use crate::cli::options::Exception;
-use crate::cli::tool::{self, IncludeList};
+use super::{Consumer, ConsumerError, Event};
 use crate::client::ClientError;
 use crate::error::ErrorCode;
+use crate::java::Pattern;
 use crate::types::TopicPartition;
 
 /// The age of metadata without a topic or a partition's leader at which it is asked for again.
@@ -24,10 +26,13 @@ pub(super) struct Found {
 
 impl Consumer {
     /// Joins the group, if there is one, and begins with the assigned partitions.
-    pub(super) async fn assign(&mut self) -> Result<(), Failure> {
+    pub(super) async fn assign(&mut self) -> Result<(), ConsumerError> {
         self.found = self.find_partitions().await?;
         let settings = &self.settings;
-        let subscribes = matches!(settings.subject, Subject::Topic(_) | Subject::Include(_));
+        let subscribes = matches!(
+            settings.subject,
+            Subject::Topic(_) | Subject::Topics(_) | Subject::Include(_)
+        );
         let places = match settings.group.as_ref().filter(|_| subscribes) {
             Some(group) => {
                 let member = self.member.get_or_insert_with(|| Member::new(group, settings));
@@ -45,7 +50,7 @@ impl Consumer {
     }
 
     /// Asks for new metadata if that is due, and joins again if topics or partitions have changed.
-    pub(super) async fn refresh_if_due(&mut self) -> Result<(), Failure> {
+    pub(super) async fn refresh_if_due(&mut self) -> Result<(), ConsumerError> {
         if Instant::now() < self.next_refresh {
             return Ok(());
         }
@@ -68,7 +73,7 @@ impl Consumer {
         Ok(())
     }
 
-    async fn find_partitions(&mut self) -> Result<Found, Failure> {
+    async fn find_partitions(&mut self) -> Result<Found, ConsumerError> {
         let found = match self.settings.subject.clone() {
             Subject::Partition(topic, partition, _) => {
                 self.partitions_of(Some(vec![topic.clone()])).await?;
@@ -79,11 +84,27 @@ impl Consumer {
                 let topics = vec![topic];
                 Found { partitions: self.partitions_of(Some(topics.clone())).await?, topics }
             }
-            Subject::Include(list) => {
-                let list = IncludeList::new(&list).map_err(Failure::Thrown)?;
+            Subject::Topics(topics) => {
+                Found { partitions: self.partitions_of(Some(topics.clone())).await?, topics }
+            }
+            Subject::Partitions(partitions) => {
+                let topics: BTreeSet<_> = partitions.iter().map(|p| p.topic.clone()).collect();
+                let topics = Vec::from_iter(topics);
+                self.partitions_of(Some(topics.clone())).await?;
+                Found { topics, partitions }
+            }
+            Subject::Include(text) => {
+                let invalid = || ConsumerError::Pattern(format!("{text} is an invalid regex."));
+                let pattern = Pattern::new(&text).ok_or_else(invalid)?;
                 let mut partitions = Vec::new();
                 for place in self.partitions_of(None).await? {
-                    if list.includes(&place.topic).map_err(Failure::Thrown)? {
+                    let topic = &place.topic;
+                    let slow = || {
+                        ConsumerError::Pattern(format!(
+                            "{text} takes too long to match the topic {topic}."
+                        ))
+                    };
+                    if pattern.matches(topic).ok_or_else(slow)? {
                         partitions.push(place);
                     }
                 }
@@ -105,14 +126,16 @@ impl Consumer {
     async fn partitions_of(
         &mut self,
         topics: Option<Vec<String>>,
-    ) -> Result<Vec<TopicPartition>, Failure> {
+    ) -> Result<Vec<TopicPartition>, ConsumerError> {
         let allow_creation = self.settings.allow_auto_create_topics;
         let answer = self.cluster.metadata(topics.as_deref(), allow_creation).await?;
         let mut places = Vec::new();
         for topic in answer.topics {
             let name = topic.name.unwrap_or_default();
             match ErrorCode::from_code(topic.error_code) {
-                Some(ErrorCode::InvalidTopicException) => return Err(self.invalid(&name)),
+                Some(ErrorCode::InvalidTopicException) => {
+                    return Err(ConsumerError::InvalidTopic(name));
+                }
                 Some(code) if code.is_error() && !code.is_retriable() => {
                     return Err(ClientError::Api(code.into()).into());
                 }
@@ -130,23 +153,4 @@ impl Consumer {
         places.sort_unstable();
         Ok(places)
     }
-
-    fn invalid(&self, topic: &str) -> Failure {
-        let (client, group) = (&self.settings.client_id, self.settings.group.as_deref());
-        let group = group.unwrap_or("null");
-        Failure::Thrown(invalid_topic(
-            &format!("Consumer clientId={client}, groupId={group}"),
-            topic,
-        ))
-    }
-}
-
-/// The error of `consumer` for a topic whose name is not allowed. Logs it too.
-pub(in crate::cli) fn invalid_topic(consumer: &str, topic: &str) -> Exception {
-    tool::log_error(
-        &format!("[{consumer}] Metadata response reported invalid topics [{topic}]"),
-        "org.apache.kafka.clients.Metadata",
-    );
-    let class = tool::exception_class(ErrorCode::InvalidTopicException);
-    Exception::new(&class, format!("Invalid topics: [{topic}]"))
 }

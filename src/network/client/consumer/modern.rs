@@ -5,7 +5,9 @@
 //! coordinator.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use super::member::Change;
 use super::settings::Settings;
@@ -119,6 +121,10 @@ impl ModernMember {
             }
             _ => Ok(Change::None),
         }
+    }
+
+    pub(super) const fn committer(&self) -> &Committer {
+        &self.committer
     }
 
     pub(super) fn is_fenced(&self) -> bool {
@@ -256,7 +262,7 @@ impl ModernMember {
 }
 
 /// Whether the group has removed the member.
-pub(in crate::cli) fn is_fenced(error: &ClientError) -> bool {
+pub fn is_fenced(error: &ClientError) -> bool {
     matches!(error.code(), Some(ErrorCode::FencedMemberEpoch | ErrorCode::UnknownMemberId))
 }
 
@@ -274,18 +280,16 @@ fn not_supported() -> ClientError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::clients::consumer::settings::Subject;
+    use crate::client::consumer::{Protocol, Subject};
     use crate::wire::messages::consumer_group_heartbeat::Assignment as Assigned;
 
     fn member() -> ModernMember {
-        let properties = [
-            ("bootstrap.servers", "127.0.0.1:1"),
-            ("group.remote.assignor", "range"),
-            ("group.protocol", "consumer"),
-        ];
-        let properties = properties.map(|(name, value)| (name.to_owned(), value.to_owned()));
-        let settings = Settings::new(Subject::Topic("t".to_owned()), &properties.to_vec());
-        let mut member = ModernMember::new("g", &settings.expect("they make sense"));
+        let settings = Settings {
+            protocol: Protocol::Consumer,
+            remote_assignor: Some("range".to_owned()),
+            ..Settings::new(Subject::Topic("t".to_owned()))
+        };
+        let mut member = ModernMember::new("g", &settings);
         member.subscribe(vec!["t".to_owned()]);
         member
     }

@@ -2,11 +2,11 @@
 //! delays no other partition, and is asked again.
 
 use std::collections::BTreeMap;
-use std::time::Instant;
+
+use tokio::time::Instant;
 
 use super::settings::{Start, Subject};
-use super::{Consumer, Failure, RETRY, is_transient};
-use crate::cli::options::Exception;
+use super::{Chunk, Consumer, ConsumerError, RETRY, is_transient};
 use crate::client::ClientError;
 use crate::client::offsets::{LATEST, list_offsets, stable_committed};
 use crate::clock::Clock;
@@ -24,15 +24,32 @@ pub(super) enum Position {
     At(Offset, LeaderEpoch),
 }
 
+impl From<Start> for Position {
+    fn from(start: Start) -> Self {
+        match start {
+            Start::At(offset) => Self::At(offset, -1),
+            Start::Time(time) => Self::Time(time),
+        }
+    }
+}
+
 impl Consumer {
+    /// Has the reading of a partition go on at `start`. False if the partition is not assigned.
+    pub fn seek_to(&mut self, place: &TopicPartition, start: Start) -> bool {
+        if !self.positions.contains_key(place) {
+            return false;
+        }
+        self.buffer.retain(|chunk| chunk.place != *place);
+        self.buffered_bytes = self.buffer.iter().map(Chunk::size).sum();
+        self.seek(place.clone(), start.into());
+        true
+    }
+
     /// Adds partitions that were just assigned.
     pub(super) fn begin(&mut self, places: &[TopicPartition]) {
         let position = match self.settings.subject {
-            Subject::Partition(_, _, start) | Subject::Whole(_, start) => match start {
-                Start::At(offset) => Position::At(offset, -1),
-                Start::Time(time) => Position::Time(time),
-            },
-            Subject::Topic(_) | Subject::Include(_) => Position::Committed,
+            Subject::Partition(_, _, start) | Subject::Whole(_, start) => start.into(),
+            _ => Position::Committed,
         };
         self.positions.extend(places.iter().map(|place| (place.clone(), position)));
     }
@@ -50,7 +67,7 @@ impl Consumer {
     }
 
     /// Asks for the offsets of positions that have none yet.
-    pub(super) async fn find_positions(&mut self) -> Result<(), Failure> {
+    pub(super) async fn find_positions(&mut self) -> Result<(), ConsumerError> {
         self.find_committed().await?;
         // One request for each leader: a lost leader must not delay the others.
         let mut times: BTreeMap<Option<NodeId>, BTreeMap<TopicPartition, Millis>> = BTreeMap::new();
@@ -79,15 +96,15 @@ impl Consumer {
         Ok(())
     }
 
-    async fn find_committed(&mut self) -> Result<(), Failure> {
+    async fn find_committed(&mut self) -> Result<(), ConsumerError> {
         let open = self.positions.iter().filter(|(_, position)| **position == Position::Committed);
         let open: Vec<_> = open.map(|(place, _)| place.clone()).collect();
         if open.is_empty() {
             return Ok(());
         }
-        let found = match (&self.settings.group, &self.member) {
-            (Some(group), Some(_)) => stable_committed(&mut self.cluster, group, &open).await?,
-            _ => BTreeMap::new(),
+        let found = match &self.settings.group {
+            Some(group) => stable_committed(&mut self.cluster, group, &open).await?,
+            None => BTreeMap::new(),
         };
         for place in open {
             let position = match found.get(&place) {
@@ -100,14 +117,9 @@ impl Consumer {
     }
 
     /// The time that `auto.offset.reset` stands for.
-    pub(super) fn reset_of(&self, place: &TopicPartition) -> Result<Millis, Failure> {
+    pub(super) fn reset_of(&self, place: &TopicPartition) -> Result<Millis, ConsumerError> {
         let time = self.settings.reset.map(|reset| reset.time(Clock::System.now()));
-        time.ok_or_else(|| {
-            Failure::Thrown(Exception::new(
-                "org.apache.kafka.clients.consumer.NoOffsetForPartitionException",
-                format!("Undefined offset with no reset policy for partitions: [{place}]"),
-            ))
-        })
+        time.ok_or_else(|| ConsumerError::NoOffset(place.clone()))
     }
 
     /// Skips partitions until new metadata names their leaders, if that may help against `error`.
@@ -115,7 +127,7 @@ impl Consumer {
         &mut self,
         places: impl IntoIterator<Item = &'a TopicPartition>,
         error: ClientError,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), ConsumerError> {
         // The leader may have left the cluster since metadata named it.
         let may_pass = [ErrorCode::BrokerNotAvailable, ErrorCode::UnknownServerError];
         if !is_transient(&error) && !error.code().is_some_and(|code| may_pass.contains(&code)) {
