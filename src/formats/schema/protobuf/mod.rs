@@ -1,63 +1,215 @@
-//! Protobuf schemas. They are not supported yet: every text is refused.
+//! Protobuf schemas: `.proto` texts, and descriptors in base64.
+//!
+//! Read in this order:
+//! 1. `tree`: a file as it was written. `names`: the types of all files of a schema, with `bundled` behind them.
+//! 2. Reading: `cursor`, `outline` and `from_text` around the grammar of `protox-parse`; `from_descriptor`; `check`.
+//! 3. Writing: `print`, `normalize`, `to_descriptor`. `option_bytes` reads and writes the options of descriptors.
+//! 4. `compare`: compatibility.
+//! 5. Records: `wire`, `table`, `decode`, `encode`, `time`.
+//!
+//! Invariants:
+//! * Every tree comes from a text that `outline` has bounded; a descriptor is printed and read again. So code may
+//!   recurse along the nesting of a tree. It never recurses along imports or the types of fields without a limit.
+//! * The canonical text reads back to itself.
+//! * Messages keep their order in every form, because records name a message by its position.
 
+mod bundled;
+mod check;
+mod compare;
+mod cursor;
+mod decode;
+mod encode;
+mod from_descriptor;
+mod from_text;
+mod names;
+mod normalize;
+mod option_bytes;
+mod outline;
+mod print;
+mod table;
+#[cfg(test)]
+mod tests;
+mod time;
+mod to_descriptor;
+mod tree;
+mod wire;
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use serde_json::Value;
 
 use super::{Incompatibility, Reference, SchemaError, Strictness};
+use names::{Names, Scope};
+use print::Extensions;
+use tree::File;
+
+type Result<T> = std::result::Result<T, SchemaError>;
+
+fn invalid<T>(message: impl Into<String>) -> Result<T> {
+    Err(SchemaError::invalid(message))
+}
 
 #[derive(Debug)]
-pub(super) enum ProtobufSchema {}
+pub(super) struct ProtobufSchema {
+    file: Arc<File>,
+    /// The references, by the path of their import.
+    references: HashMap<String, Arc<File>>,
+    names: Names,
+    canonical: String,
+}
 
 impl ProtobufSchema {
     pub(super) fn parse(
-        _text: &str,
-        _references: &[Reference<'_>],
-        _strictness: Strictness,
-    ) -> Result<Self, SchemaError> {
-        Err(SchemaError::invalid("Protobuf schemas are not supported yet"))
+        text: &str,
+        references: &[Reference<'_>],
+        strictness: Strictness,
+    ) -> Result<Self> {
+        let file = Arc::new(read(text, strictness)?);
+        let (mut names, mut files) = (Names::new(), HashMap::new());
+        for Reference { name, text } in references {
+            let in_reference = |error: SchemaError| SchemaError {
+                message: format!("in the reference '{name}': {error}"),
+                ..error
+            };
+            let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+            let file = Arc::new(read(text, Strictness::Lenient).map_err(in_reference)?);
+            names.add(&file).map_err(in_reference)?;
+            files.insert((*name).to_owned(), file);
+        }
+        names.add(&file)?;
+        let canonical = print::file(&file, Extensions::Keep);
+        let schema = Self { file, references: files, names, canonical };
+        if strictness == Strictness::Strict {
+            check::new_schema(&schema)?;
+        }
+        Ok(schema)
     }
 
     pub(super) fn canonical(&self) -> &str {
-        match *self {}
+        &self.canonical
     }
 
     pub(super) fn normalized(&self) -> String {
-        match *self {}
+        print::file(&normalize::file(&self.file, self.package()), Extensions::Keep)
     }
 
-    pub(super) fn has_top_level_field(&self, _name: &str) -> bool {
-        match *self {}
+    pub(super) fn formatted(&self, format: &str) -> String {
+        match format.to_ascii_lowercase().as_str() {
+            "serialized" => STANDARD.encode(to_descriptor::file(self)),
+            "ignore_extensions" => print::file(&self.file, Extensions::Ignore),
+            _ => self.canonical.clone(),
+        }
     }
 
-    pub(super) fn formatted(&self, _format: &str) -> String {
-        match *self {}
+    pub(super) fn has_top_level_field(&self, name: &str) -> bool {
+        let mut fields = self.records().0.messages.iter().flat_map(|message| &message.fields);
+        fields.any(|field| field.name == name && field.oneof.is_none())
     }
 
-    pub(super) fn record_name(&self, _indexes: &[i32]) -> Option<String> {
-        match *self {}
+    pub(super) fn record_name(&self, indexes: &[i32]) -> Option<String> {
+        let (file, package) = self.records();
+        if indexes.is_empty() && file.messages.is_empty() {
+            return Some(package.child(&file.enums.first()?.name).full_name());
+        }
+        Some(self.message_at(indexes).ok()?.full_name())
     }
 
-    pub(super) fn message_indexes(&self, _full_name: &str) -> Option<Vec<i32>> {
-        match *self {}
+    pub(super) fn message_indexes(&self, full_name: &str) -> Option<Vec<i32>> {
+        let file = self.records().0;
+        let name = full_name.strip_prefix('.').unwrap_or(full_name);
+        let name = match file.package.as_str() {
+            "" => name,
+            package => name.strip_prefix(package)?.strip_prefix('.')?,
+        };
+        let (mut messages, mut indexes) = (&file.messages, Vec::new());
+        for part in name.split('.') {
+            let index = messages.iter().position(|message| message.name == part)?;
+            indexes.push(i32::try_from(index).ok()?);
+            messages = &messages[index].messages;
+        }
+        Some(indexes)
     }
 
-    pub(super) fn incompatibilities(&self, _writer: &Self) -> Vec<Incompatibility> {
-        match *self {}
+    pub(super) fn incompatibilities(&self, writer: &Self) -> Vec<Incompatibility> {
+        compare::schemas(writer, self)
     }
 
-    pub(super) fn check_fields(&self) -> Result<(), SchemaError> {
-        match *self {}
+    pub(super) fn check_fields(&self) -> Result<()> {
+        check::numbers(&self.file)
     }
 
-    pub(super) fn decode(&self, _indexes: &[i32], _payload: &[u8]) -> Result<Value, SchemaError> {
-        match *self {}
+    pub(super) fn decode(&self, indexes: &[i32], payload: &[u8]) -> Result<Value> {
+        decode::record(self.message_at(indexes)?, payload)
     }
 
-    pub(super) fn encode(
-        &self,
-        _indexes: &[i32],
-        _value: &Value,
-        _out: &mut Vec<u8>,
-    ) -> Result<(), SchemaError> {
-        match *self {}
+    pub(super) fn encode(&self, indexes: &[i32], value: &Value, out: &mut Vec<u8>) -> Result<()> {
+        out.extend(encode::record(self.message_at(indexes)?, value)?);
+        Ok(())
     }
+
+    fn package(&self) -> Scope<'_> {
+        self.names.root().child(&self.file.package)
+    }
+
+    /// The file behind an import, and its package. A reference wins over a bundled file.
+    fn imported(&self, path: &str) -> Option<(&File, Scope<'_>)> {
+        let (file, root) = match self.references.get(path) {
+            Some(file) => (&**file, self.names.root()),
+            None => (bundled::file(path)?, self.names.bundled_root()),
+        };
+        Some((file, root.child(&file.package)))
+    }
+
+    /// The file whose messages the indexes count, and its package. A file with nothing but one public import stands
+    /// for the imported file.
+    fn records(&self) -> (&File, Scope<'_>) {
+        let file = &*self.file;
+        let is_empty = file.messages.is_empty()
+            && file.enums.is_empty()
+            && file.extends.is_empty()
+            && file.services.is_empty()
+            && file.imports.is_empty();
+        let imported = match file.public_imports.as_slice() {
+            [path] if is_empty => self.imported(path),
+            _ => None,
+        };
+        imported.unwrap_or_else(|| (file, self.package()))
+    }
+
+    fn message_at(&self, indexes: &[i32]) -> Result<Scope<'_>> {
+        let (file, mut scope) = self.records();
+        let mut messages = &file.messages;
+        let indexes = if indexes.is_empty() { &[0] } else { indexes };
+        for index in indexes {
+            let Some(message) = usize::try_from(*index).ok().and_then(|at| messages.get(at)) else {
+                let shown = &indexes[..indexes.len().min(outline::NESTING_MAX)];
+                return invalid(format!("the schema has no message with the indexes {shown:?}"));
+            };
+            scope = scope.child(&message.name);
+            messages = &message.messages;
+        }
+        Ok(scope)
+    }
+}
+
+/// Reads a text or a descriptor. A text with a declaration is never base64, because it has a semicolon or a brace.
+fn read(text: &str, strictness: Strictness) -> Result<File> {
+    let is_base64 = |byte: u8| byte.is_ascii_alphanumeric() || b"+/=\r\n".contains(&byte);
+    let trimmed = text.trim();
+    if !trimmed.is_empty() && !trimmed.starts_with("//") && trimmed.bytes().all(is_base64) {
+        let digits: String = trimmed.split(['\r', '\n']).collect();
+        if let Ok(bytes) = STANDARD_NO_PAD.decode(digits.trim_end_matches('=')) {
+            let in_descriptor = |error: SchemaError| SchemaError {
+                message: format!("neither a .proto text nor a valid FileDescriptorProto: {error}"),
+                ..error
+            };
+            let file = from_descriptor::file(&bytes).map_err(in_descriptor)?;
+            let text = print::file(&file, Extensions::Keep);
+            return from_text::file(&text, strictness).map_err(in_descriptor);
+        }
+    }
+    from_text::file(text, strictness)
 }

@@ -1,0 +1,194 @@
+//! From the bytes of a `FileDescriptorProto` to a tree. The numbers are those of its fields in `bundled.txt`.
+//!
+//! The tree is the one that Confluent's registry makes: the entries of maps and the bodies of groups stay messages,
+//! so that the indexes of a client's records stay true, and a file with an edition is read as proto2.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use super::cursor::Cursor;
+use super::option_bytes::{self, Owner};
+use super::outline::NESTING_MAX;
+use super::tree::{
+    Argument, Constant, Enum, Extend, ExtensionRanges, Field, File, Label, Literal, Message,
+    Method, Oneof, Range, Reserved, Scalar, Service, Setting, Syntax, Type,
+};
+use super::wire::{self, Fields, Input, Raw};
+use super::{Result, invalid};
+
+pub(super) fn file(bytes: &[u8]) -> Result<File> {
+    let fields = Fields::read(bytes)?;
+    let syntax = match fields.text(12)?.as_deref() {
+        Some("proto2") => Some(Syntax::Proto2),
+        Some("proto3") => Some(Syntax::Proto3),
+        _ => None,
+    };
+    let is_proto3 = syntax == Some(Syntax::Proto3);
+    let has_package = fields.text(2)?.is_some_and(|package| !package.is_empty());
+
+    let mut paths =
+        fields.all(3).map(|path| wire::text(path).map(Some)).collect::<Result<Vec<_>>>()?;
+    let mut take_paths = |list: i32| -> Result<Vec<String>> {
+        let indexes = sorted_indexes(&fields, list)?.into_iter();
+        Ok(indexes.filter_map(|index| paths.get_mut(index)?.take()).collect())
+    };
+    let public_imports = take_paths(10)?;
+    // The canonical text has no weak imports.
+    take_paths(11)?;
+
+    Ok(File {
+        syntax,
+        package: if has_package { name(&fields, 2)? } else { String::new() },
+        imports: paths.into_iter().flatten().collect(),
+        public_imports,
+        options: option_bytes::read(Owner::File, &fields.merged(8))?,
+        messages: each(&fields, 4, |own| message(own, is_proto3, 1))?,
+        enums: each(&fields, 5, enumeration)?,
+        extends: extends(&fields, 7, is_proto3)?,
+        services: each(&fields, 6, service)?,
+    })
+}
+
+/// A list of numbers, packed or not.
+fn sorted_indexes(fields: &Fields<'_>, list: i32) -> Result<Vec<usize>> {
+    let mut indexes = Vec::new();
+    for value in fields.all(list) {
+        let mut packed = Input(value.bytes());
+        while !packed.0.is_empty() {
+            indexes.push(packed.bare(0)?.bits() as usize);
+        }
+        if let Raw::Varint(index) = value {
+            indexes.push(index as usize);
+        }
+    }
+    indexes.sort_unstable();
+    Ok(indexes)
+}
+
+fn each<T>(
+    fields: &Fields<'_>,
+    list: i32,
+    read: impl Fn(&Fields<'_>) -> Result<T>,
+) -> Result<Vec<T>> {
+    fields.all(list).map(|value| read(&Fields::read(value.bytes())?)).collect()
+}
+
+/// A name, which may have dots. It becomes part of a text, so it must not hold more than a name.
+fn name(fields: &Fields<'_>, number: i32) -> Result<String> {
+    let name = fields.text(number)?.unwrap_or_default();
+    let belongs = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_' || byte == b'.';
+    if name.is_empty() || !name.bytes().all(belongs) {
+        return invalid(format!("'{:.100}' is not a name", name.escape_default().to_string()));
+    }
+    Ok(name)
+}
+
+fn message(fields: &Fields<'_>, is_proto3: bool, depth: usize) -> Result<Arc<Message>> {
+    if depth > NESTING_MAX {
+        return invalid(format!("messages are nested more than {NESTING_MAX} deep"));
+    }
+    let message = Message {
+        name: name(fields, 1)?,
+        options: option_bytes::read(Owner::Message, &fields.merged(7))?,
+        reserved: reserved(fields, 9, 1)?,
+        fields: each(fields, 2, |own| field(own, is_proto3))?,
+        oneofs: each(fields, 8, |own| {
+            let options = option_bytes::read(Owner::Oneof, &own.merged(2))?;
+            Ok(Oneof { name: name(own, 1)?, options })
+        })?,
+        extension_ranges: each(fields, 5, |own| {
+            let options = option_bytes::read(Owner::ExtensionRange, &own.merged(3))?;
+            Ok(ExtensionRanges { ranges: vec![range(own, 1)?], options })
+        })?,
+        extends: extends(fields, 6, is_proto3)?,
+        messages: each(fields, 3, |own| message(own, is_proto3, depth + 1))?,
+        enums: each(fields, 4, enumeration)?,
+    };
+    let is_lost = |field: &&Field| field.oneof.is_some_and(|index| index >= message.oneofs.len());
+    if let Some(field) = message.fields.iter().find(is_lost) {
+        return invalid(format!("the oneof of the field '{}' does not exist", field.name));
+    }
+    Ok(Arc::new(message))
+}
+
+fn field(fields: &Fields<'_>, is_proto3: bool) -> Result<Field> {
+    let kind = match fields.int(5).and_then(Scalar::of) {
+        Some(scalar) => Type::Scalar(scalar),
+        None => Type::Named(name(fields, 6)?),
+    };
+    let mut options = option_bytes::read(Owner::Field, &fields.merged(8))?;
+    if let Some(mut default) = fields.text(7)?.filter(|_| !is_proto3) {
+        if matches!(kind, Type::Scalar(Scalar::Bytes)) {
+            default = Cursor::new(&format!("\"{default}\""), 0).string()?;
+        }
+        options.push(Setting::plain("default", Literal::Text(default)));
+    }
+    options.extend(fields.text(10)?.map(|name| Setting::plain("json_name", Literal::Text(name))));
+    let is_optional = fields.flag(17);
+    let oneof = fields.int(9).filter(|_| !is_optional);
+    Ok(Field {
+        label: Label::of(fields.int(4), is_proto3, is_optional).filter(|_| oneof.is_none()),
+        kind,
+        name: name(fields, 1)?,
+        number: fields.int(3).unwrap_or(0),
+        oneof: oneof.map(|index| usize::try_from(index).unwrap_or(usize::MAX)),
+        options,
+    })
+}
+
+/// `beyond` is 1 in messages, where the end of a range is the number behind it, and 0 in enums.
+fn range(fields: &Fields<'_>, beyond: i32) -> Result<Range> {
+    let (Some(first), Some(end)) = (fields.int(1), fields.int(2)) else {
+        return invalid("a range lacks its start or its end");
+    };
+    Ok(Range::new(first, end.saturating_sub(beyond)))
+}
+
+/// The list of reserved names follows that of the ranges, in messages and in enums.
+fn reserved(fields: &Fields<'_>, list: i32, beyond: i32) -> Result<Vec<Vec<Reserved>>> {
+    let mut statements =
+        each(fields, list, |own| Ok(vec![Reserved::Numbers(range(own, beyond)?)]))?;
+    for name in fields.all(list + 1) {
+        statements.push(vec![Reserved::Name(wire::text(name)?)]);
+    }
+    Ok(statements)
+}
+
+fn extends(fields: &Fields<'_>, list: i32, is_proto3: bool) -> Result<Vec<Extend>> {
+    let (mut extends, mut places) = (Vec::new(), HashMap::new());
+    for (target, field) in each(fields, list, |own| Ok((name(own, 2)?, field(own, is_proto3)?)))? {
+        let place = *places.entry(target).or_insert_with_key(|target| {
+            extends.push(Extend { target: target.clone(), fields: Vec::new() });
+            extends.len() - 1
+        });
+        extends[place].fields.push(field);
+    }
+    Ok(extends)
+}
+
+fn enumeration(fields: &Fields<'_>) -> Result<Arc<Enum>> {
+    Ok(Arc::new(Enum {
+        name: name(fields, 1)?,
+        options: option_bytes::read(Owner::Enum, &fields.merged(3))?,
+        reserved: reserved(fields, 4, 0)?,
+        constants: each(fields, 2, |own| {
+            let options = option_bytes::read(Owner::Constant, &own.merged(3))?;
+            Ok(Constant { name: name(own, 1)?, number: own.int(2).unwrap_or(0), options })
+        })?,
+    }))
+}
+
+fn service(fields: &Fields<'_>) -> Result<Service> {
+    Ok(Service {
+        name: name(fields, 1)?,
+        options: option_bytes::read(Owner::Service, &fields.merged(3))?,
+        methods: each(fields, 2, |own| {
+            Ok(Method {
+                name: name(own, 1)?,
+                request: Argument { message: name(own, 2)?, is_stream: own.flag(5) },
+                response: Argument { message: name(own, 3)?, is_stream: own.flag(6) },
+                options: option_bytes::read(Owner::Method, &own.merged(4))?,
+            })
+        })?,
+    })
+}

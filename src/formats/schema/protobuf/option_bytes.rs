@@ -1,0 +1,174 @@
+//! The options of descriptors, from bytes and to bytes, by their declarations in `bundled.txt`.
+//!
+//! As in Confluent's registry, a descriptor carries Protobuf's own options and `confluent.Meta`, and no custom ones.
+//! Options are printed in the order of those declarations.
+
+use super::names::{Kind, Scope};
+use super::table::Column;
+use super::tree::{Literal, Scalar, Setting};
+use super::wire::{self, Fields, Raw};
+use super::{Result, bundled, normalize};
+
+/// The number of each of Confluent's extensions.
+const META: i32 = 1088;
+/// Confluent's registry does not know these, so they are not part of the text that it stores for a descriptor.
+const UNKNOWN_TO_CONFLUENT: [&str; 5] =
+    ["lazy", "unverified_lazy", "weak", "message_set_wire_format", "uninterpreted_option"];
+
+/// The kind of declaration that has the options.
+#[derive(Clone, Copy)]
+pub(super) enum Owner {
+    File,
+    Message,
+    Field,
+    Oneof,
+    ExtensionRange,
+    Enum,
+    Constant,
+    Service,
+    Method,
+}
+
+impl Owner {
+    /// The message for its options, and the name of Confluent's extension of it.
+    fn declarations(self) -> (Scope<'static>, Option<&'static str>) {
+        let (message, meta) = match self {
+            Self::File => ("FileOptions", Some("confluent.file_meta")),
+            Self::Message => ("MessageOptions", Some("confluent.message_meta")),
+            Self::Field => ("FieldOptions", Some("confluent.field_meta")),
+            Self::Oneof => ("OneofOptions", None),
+            Self::ExtensionRange => ("ExtensionRangeOptions", None),
+            Self::Enum => ("EnumOptions", Some("confluent.enum_meta")),
+            Self::Constant => ("EnumValueOptions", Some("confluent.enum_value_meta")),
+            Self::Service => ("ServiceOptions", None),
+            Self::Method => ("MethodOptions", None),
+        };
+        (bundled::scope("google.protobuf").child(message), meta)
+    }
+}
+
+pub(super) fn read(owner: Owner, bytes: &[u8]) -> Result<Vec<Setting>> {
+    let mut options = Vec::new();
+    if bytes.is_empty() {
+        return Ok(options);
+    }
+    let (message, meta) = owner.declarations();
+    for (name, value) in read_entries(message, bytes)? {
+        options.extend(value.elements().iter().map(|value| Setting::plain(&name, value.clone())));
+    }
+    if let Some(name) = meta {
+        let bytes = Fields::read(bytes)?.merged(META);
+        let entries = read_entries(bundled::scope("confluent.Meta"), &bytes)?;
+        if !entries.is_empty() {
+            options.push(Setting {
+                is_extension: true,
+                ..Setting::plain(name, Literal::Map(entries))
+            });
+        }
+    }
+    Ok(options)
+}
+
+/// None of these messages contains itself, so the recursion ends.
+fn read_entries(message: Scope<'_>, bytes: &[u8]) -> Result<Vec<(String, Literal)>> {
+    let (fields, mut entries) = (Fields::read(bytes)?, Vec::new());
+    for column in &message.table().columns {
+        if UNKNOWN_TO_CONFLUENT.contains(&column.name.as_str()) {
+            continue;
+        }
+        let mut values = Vec::new();
+        for raw in fields.all(column.number).filter(|raw| column.kind.arrives_as(*raw)) {
+            values.extend(read_value(message, column, raw)?);
+        }
+        let value = match values.pop() {
+            None => continue,
+            Some(last) if column.is_repeated => Literal::List([values, vec![last]].concat()),
+            Some(last) => last,
+        };
+        entries.push((column.name.clone(), value));
+    }
+    Ok(entries)
+}
+
+fn read_value(message: Scope<'_>, column: &Column, raw: Raw<'_>) -> Result<Option<Literal>> {
+    if column.key.is_some() {
+        let fields = Fields::read(raw.bytes())?;
+        let (key, value) =
+            (fields.text(1)?.unwrap_or_default(), fields.text(2)?.unwrap_or_default());
+        // Confluent's registry prints the two parameters of decimals the other way round.
+        let is_reversed = key == "precision" || key == "scale";
+        let mut entry = vec![
+            ("key".to_owned(), Literal::Text(key)),
+            ("value".to_owned(), Literal::Text(value)),
+        ];
+        entry.rotate_left(usize::from(is_reversed));
+        return Ok(Some(Literal::Map(entry)));
+    }
+    Ok(match column.kind {
+        Kind::Scalar(Scalar::String) => Some(Literal::Text(wire::text(raw)?)),
+        Kind::Scalar(Scalar::Bool) => Some(Literal::Word((raw.bits() != 0).to_string())),
+        Kind::Scalar(_) => Some(Literal::Word((raw.bits() as i32).to_string())),
+        Kind::Enum(id) => {
+            let name = message.at(id).constant_name(raw.bits() as i32);
+            name.map(|name| Literal::Word(name.to_owned()))
+        }
+        Kind::Message(id) => Some(Literal::Map(read_entries(message.at(id), raw.bytes())?)),
+        Kind::Unknown => None,
+    })
+}
+
+/// The bytes of the options that a descriptor can carry. `scope` is the place where they were written.
+pub(super) fn write(owner: Owner, scope: Scope<'_>, options: &[Setting]) -> Vec<u8> {
+    let mut out = Vec::new();
+    if options.is_empty() {
+        return out;
+    }
+    let (message, meta) = owner.declarations();
+    for Setting { name, is_extension, value, .. } in normalize::options(scope, options) {
+        if is_extension && meta == Some(&name) {
+            Raw::Bytes(&write_message(bundled::scope("confluent.Meta"), &value))
+                .put(META, &mut out);
+        } else if !is_extension && name != "features" {
+            // Libraries refuse features in a file without an edition.
+            write_entry(message, &name, &value, &mut out);
+        }
+    }
+    out
+}
+
+fn write_message(message: Scope<'_>, value: &Literal) -> Vec<u8> {
+    let mut out = Vec::new();
+    if let Literal::Map(entries) = value {
+        entries.iter().for_each(|(name, value)| write_entry(message, name, value, &mut out));
+    }
+    out
+}
+
+fn write_entry(message: Scope<'_>, name: &str, value: &Literal, out: &mut Vec<u8>) {
+    let column = message.table().column_named(name);
+    let Some(column) = column.filter(|_| !UNKNOWN_TO_CONFLUENT.contains(&name)) else { return };
+    for value in value.elements() {
+        let mut bytes = Vec::new();
+        let raw = match (column.kind, value.as_str()) {
+            _ if column.key.is_some() => {
+                for (number, part) in [(1, "key"), (2, "value")] {
+                    let text = value.get(part).and_then(Literal::as_str).unwrap_or_default();
+                    Raw::Bytes(text.as_bytes()).put(number, &mut bytes);
+                }
+                Some(Raw::Bytes(&bytes))
+            }
+            (Kind::Message(id), None) => {
+                bytes = write_message(message.at(id), value);
+                Some(Raw::Bytes(&bytes))
+            }
+            (Kind::Scalar(Scalar::String), Some(text)) => Some(Raw::Bytes(text.as_bytes())),
+            (Kind::Scalar(Scalar::Bool), Some(word)) => Some(Raw::int((word == "true").into())),
+            (Kind::Scalar(_), Some(word)) => word.parse().ok().map(Raw::int),
+            (Kind::Enum(id), Some(word)) => message.at(id).constant_number(word).map(Raw::int),
+            _ => None,
+        };
+        if let Some(raw) = raw {
+            raw.put(column.number, out);
+        }
+    }
+}

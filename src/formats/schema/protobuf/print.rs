@@ -1,0 +1,303 @@
+//! From a tree to the text that Confluent's registry stores. Every blank counts, since ids are found by its hash.
+
+use std::sync::Arc;
+
+use super::cursor::is_word_byte;
+use super::tree::{
+    Argument, Enum, Extend, Field, File, Literal, Message, NUMBER_MAX, Range, Reserved, Service,
+    Setting,
+};
+
+/// `format=ignore_extensions` leaves out extensions, their ranges, and custom options other than Confluent's.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Extensions {
+    Keep,
+    Ignore,
+}
+
+pub(super) fn file(file: &File, extensions: Extensions) -> String {
+    let mut printer = Printer { out: String::new(), depth: 0, extensions };
+    if let Some(syntax) = file.syntax {
+        printer.put(&format!("syntax = \"{}\";\n", syntax.name()));
+    }
+    if !file.package.is_empty() {
+        printer.put(&format!("package {};\n", file.package));
+    }
+    let imports = file.imports.iter().map(|path| ("", path));
+    let imports = imports.chain(file.public_imports.iter().map(|path| ("public ", path)));
+    printer.section(0, imports, |printer, (kind, path)| {
+        printer.put(&format!("import {kind}{};\n", quoted(path)));
+    });
+    printer.section(0, printer.shown(&file.options), Printer::option);
+    printer.types(0, &file.messages, &file.enums);
+    if extensions == Extensions::Keep {
+        printer.section(0, &file.extends, Printer::extend);
+    }
+    printer.section(0, &file.services, Printer::service);
+    printer.out
+}
+
+struct Printer {
+    out: String,
+    depth: usize,
+    extensions: Extensions,
+}
+
+impl Printer {
+    /// Appends a piece of a line, or its end. Empty lines are indented like all others.
+    fn put(&mut self, piece: &str) {
+        if self.out.ends_with('\n') {
+            self.out.extend(std::iter::repeat_n("  ", self.depth));
+        }
+        self.out.push_str(piece);
+    }
+
+    fn indented(&mut self, levels: usize, print: impl FnOnce(&mut Self)) {
+        self.depth += levels;
+        print(self);
+        self.depth -= levels;
+    }
+
+    /// Prints a line break and the items, if there are any.
+    fn section<T>(
+        &mut self,
+        levels: usize,
+        items: impl IntoIterator<Item = T>,
+        print: impl Fn(&mut Self, T),
+    ) {
+        for (index, item) in items.into_iter().enumerate() {
+            if index == 0 {
+                self.put("\n");
+            }
+            self.indented(levels, |printer| print(printer, item));
+        }
+    }
+
+    /// Prints the items on lines of their own, with commas, between two signs.
+    fn lines<T>(&mut self, signs: [&str; 2], items: &[T], print: impl Fn(&mut Self, &T)) {
+        self.put(signs[0]);
+        self.put("\n");
+        self.indented(1, |printer| {
+            for (index, item) in items.iter().enumerate() {
+                print(printer, item);
+                printer.put(if index + 1 < items.len() { ",\n" } else { "\n" });
+            }
+        });
+        self.put(signs[1]);
+    }
+
+    /// As [`Self::lines`] in brackets, but a single item stays in its line.
+    fn brackets<T>(&mut self, items: &[T], print: impl Fn(&mut Self, &T)) {
+        if let [item] = items {
+            self.put("[");
+            print(self, item);
+            self.put("]");
+        } else {
+            self.lines(["[", "]"], items, print);
+        }
+    }
+
+    fn types(&mut self, levels: usize, messages: &[Arc<Message>], enums: &[Arc<Enum>]) {
+        if !messages.is_empty() || !enums.is_empty() {
+            self.put("\n");
+        }
+        self.indented(levels, |printer| {
+            for message in messages {
+                printer.put(&format!("message {}", message.name));
+                printer.body(message);
+            }
+            for declared in enums {
+                printer.enumeration(declared);
+            }
+        });
+    }
+
+    fn body(&mut self, message: &Message) {
+        let outside = |is_group: bool| {
+            let fields = message.fields.iter().filter(|field| field.oneof.is_none());
+            fields.filter(move |field| field.group().is_some() == is_group)
+        };
+        self.put(" {");
+        self.section(1, &message.reserved, |printer, reserved| printer.reserved(reserved));
+        self.section(1, self.shown(&message.options), Self::option);
+        self.section(1, outside(false), Self::field);
+        let oneofs = message.oneofs.iter().zip(message.oneof_members());
+        let oneofs = oneofs.filter(|(_, members)| !members.is_empty());
+        self.section(1, oneofs, |printer, (oneof, members)| {
+            let (groups, fields): (Vec<&Field>, Vec<&Field>) =
+                members.into_iter().partition(|field| field.group().is_some());
+            printer.put(&format!("oneof {} {{", oneof.name));
+            printer.section(1, printer.shown(&oneof.options), Self::option);
+            printer.section(1, fields, Self::field);
+            printer.section(1, groups, Self::field);
+            printer.put("}\n");
+        });
+        self.section(1, outside(true), Self::field);
+        if self.extensions == Extensions::Keep {
+            self.section(1, &message.extension_ranges, |printer, statement| {
+                let ranges: Vec<String> = statement.ranges.iter().copied().map(range).collect();
+                printer.put(&format!("extensions {}", ranges.join(", ")));
+                printer.options_in_brackets(&statement.options);
+                printer.put(";\n");
+            });
+            self.section(1, &message.extends, Self::extend);
+        }
+        self.types(1, &message.messages, &message.enums);
+        self.put("}\n");
+    }
+
+    fn field(&mut self, field: &Field) {
+        if let Some(label) = field.label {
+            self.put(&format!("{} ", label.name()));
+        }
+        match field.group() {
+            Some(body) => self.put(&format!("group {} = {}", body.name, field.number)),
+            None => self.put(&format!("{} {} = {}", field.kind.text(), field.name, field.number)),
+        }
+        self.options_in_brackets(&field.options);
+        match field.group() {
+            Some(body) => self.body(body),
+            None => self.put(";\n"),
+        }
+    }
+
+    fn reserved(&mut self, entries: &[Reserved]) {
+        let text = |entry: &Reserved| match entry {
+            Reserved::Numbers(numbers) => range(*numbers),
+            Reserved::Name(name) => quoted(name),
+        };
+        let entries: Vec<String> = entries.iter().map(text).collect();
+        self.put(&format!("reserved {};\n", entries.join(", ")));
+    }
+
+    fn extend(&mut self, extend: &Extend) {
+        self.put(&format!("extend {} {{", extend.target));
+        self.section(1, &extend.fields, Self::field);
+        self.put("}\n");
+    }
+
+    fn enumeration(&mut self, declared: &Enum) {
+        let Enum { name, options, reserved, constants } = declared;
+        self.put(&format!("enum {name} {{"));
+        if !options.is_empty() || !reserved.is_empty() || !constants.is_empty() {
+            self.put("\n");
+        }
+        self.indented(1, |printer| {
+            reserved.iter().for_each(|entries| printer.reserved(entries));
+            printer.shown(options).into_iter().for_each(|setting| printer.option(setting));
+            for constant in constants {
+                printer.put(&format!("{} = {}", constant.name, constant.number));
+                printer.options_in_brackets(&constant.options);
+                printer.put(";\n");
+            }
+        });
+        self.put("}\n");
+    }
+
+    fn service(&mut self, service: &Service) {
+        let argument = |Argument { message, is_stream }: &Argument| {
+            format!("({}{message})", if *is_stream { "stream " } else { "" })
+        };
+        self.put(&format!("service {} {{", service.name));
+        self.section(1, self.shown(&service.options), Self::option);
+        self.section(1, &service.methods, |printer, method| {
+            let (request, response) = (argument(&method.request), argument(&method.response));
+            printer.put(&format!("rpc {} {request} returns {response}", method.name));
+            let options = printer.shown(&method.options);
+            if !options.is_empty() {
+                printer.put(" {");
+                printer.section(1, options, Self::option);
+                printer.put("}");
+            }
+            printer.put(";\n");
+        });
+        self.put("}\n");
+    }
+
+    fn shown<'a>(&self, options: &'a [Setting]) -> Vec<&'a Setting> {
+        let is_custom =
+            |setting: &Setting| setting.is_extension && !setting.name.starts_with("confluent.");
+        let keeps_all = self.extensions == Extensions::Keep;
+        options.iter().filter(|setting| keeps_all || !is_custom(setting)).collect()
+    }
+
+    fn option(&mut self, setting: &Setting) {
+        self.put("option ");
+        self.setting(setting);
+        self.put(";\n");
+    }
+
+    fn options_in_brackets(&mut self, options: &[Setting]) {
+        let options = self.shown(options);
+        if !options.is_empty() {
+            self.put(" ");
+            self.brackets(&options, |printer, setting| printer.setting(setting));
+        }
+    }
+
+    fn setting(&mut self, setting: &Setting) {
+        if setting.is_extension {
+            self.put(&format!("({})", setting.name));
+        } else {
+            self.put(&setting.name);
+        }
+        for part in &setting.path {
+            self.put(&format!(".{part}"));
+        }
+        self.put(" = ");
+        match &setting.value {
+            Literal::List(elements) => self.brackets(elements, Self::literal),
+            value => self.literal(value),
+        }
+    }
+
+    fn literal(&mut self, value: &Literal) {
+        match value {
+            Literal::Word(word) => self.put(word),
+            Literal::Text(text) => self.put(&quoted(text)),
+            // Confluent's registry prints such a default without quotes, which reads back only if it is a word.
+            Literal::Bytes(bytes)
+                if !bytes.is_empty() && bytes.iter().copied().all(is_word_byte) =>
+            {
+                self.put(&escaped_bytes(bytes));
+            }
+            Literal::Bytes(bytes) => self.put(&format!("\"{}\"", escaped_bytes(bytes))),
+            Literal::List(elements) => self.lines(["[", "]"], elements, Self::literal),
+            Literal::Map(entries) => self.lines(["{", "}"], entries, |printer, (key, value)| {
+                printer.put(&format!("{key}: "));
+                printer.literal(value);
+            }),
+        }
+    }
+}
+
+fn range(Range { first, last }: Range) -> String {
+    match last {
+        None => first.to_string(),
+        // Enums and message sets reach further than fields.
+        Some(last) if last == NUMBER_MAX || last >= i32::MAX - 1 => format!("{first} to max"),
+        Some(last) => format!("{first} to {last}"),
+    }
+}
+
+fn quoted(text: &str) -> String {
+    let mut result = String::from('"');
+    for letter in text.chars() {
+        match letter {
+            '\x07'..='\r' => result.extend(['\\', char::from(b"abtnvfr"[letter as usize - 7])]),
+            '\\' | '\'' | '"' => result.extend(['\\', letter]),
+            _ => result.push(letter),
+        }
+    }
+    result + "\""
+}
+
+/// Bytes with the escapes of C, as texts and descriptors have the default of a field.
+pub(super) fn escaped_bytes(bytes: &[u8]) -> String {
+    let escape = |byte: &u8| match byte {
+        b'\\' | b'\'' | b'"' => format!("\\{}", char::from(*byte)),
+        b' '..=b'~' => char::from(*byte).to_string(),
+        _ => format!("\\{byte:03o}"),
+    };
+    bytes.iter().map(escape).collect()
+}

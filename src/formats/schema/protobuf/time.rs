@@ -1,0 +1,99 @@
+//! `Timestamp` and `Duration` as JSON has them. Both are pairs of seconds and nanoseconds.
+
+use std::ops::RangeInclusive;
+
+/// The years 1 to 9999.
+const TIMESTAMP_SECONDS: RangeInclusive<i64> = -62_135_596_800..=253_402_300_799;
+/// 10,000 years in each direction.
+const DURATION_SECONDS: RangeInclusive<i64> = -315_576_000_000..=315_576_000_000;
+const NANOS_MAX: i64 = 999_999_999;
+const DAY: i64 = 86_400;
+
+/// The days from 1970 to the first of a month. The month after December is 13.
+fn days_before(year: i64, month: i64) -> i64 {
+    // Years that begin in March have their leap day at the end.
+    let (year, month) = if month < 3 { (year - 1, month + 9) } else { (year, month - 3) };
+    year * 365 + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 - 719_468
+}
+
+pub(super) fn print_timestamp((seconds, nanos): (i64, i64)) -> Option<String> {
+    if !TIMESTAMP_SECONDS.contains(&seconds) || !(0..=NANOS_MAX).contains(&nanos) {
+        return None;
+    }
+    let (days, time) = (seconds.div_euclid(DAY), seconds.rem_euclid(DAY));
+    // 400 years have 146,097 days, so the guess is off by one year at most.
+    let guess = 1970 + (days * 400).div_euclid(146_097);
+    let year = (1..=guess + 1).rev().find(|year| days_before(*year, 1) <= days)?;
+    let month = (1..=12).rev().find(|month| days_before(year, *month) <= days)?;
+    let day = days - days_before(year, month) + 1;
+    let (hour, minute, second) = (time / 3600, time / 60 % 60, time % 60);
+    Some(format!(
+        "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}{}Z",
+        fraction(nanos)
+    ))
+}
+
+pub(super) fn print_duration((seconds, nanos): (i64, i64)) -> Option<String> {
+    let is_valid = DURATION_SECONDS.contains(&seconds)
+        && (-NANOS_MAX..=NANOS_MAX).contains(&nanos)
+        && seconds.signum() * nanos.signum() >= 0;
+    let sign = if seconds < 0 || nanos < 0 { "-" } else { "" };
+    is_valid.then(|| format!("{sign}{}{}s", seconds.abs(), fraction(nanos.abs())))
+}
+
+/// 0, 3, 6 or 9 digits.
+fn fraction(nanos: i64) -> String {
+    let digits = format!(".{nanos:09}");
+    digits.trim_end_matches("000").trim_end_matches('.').to_owned()
+}
+
+/// A time in the form of RFC 3339.
+pub(super) fn parse_timestamp(text: &str) -> Option<(i64, i64)> {
+    let (date, rest) = text.split_once(['T', 't'])?;
+    let (time, zone) = rest.split_at(rest.find(['Z', 'z', '+', '-'])?);
+    let (time, nanos) = split_fraction(time)?;
+    let [year, month, day] = numbers(date, '-', [1..=9999, 1..=12, 1..=31])?;
+    let [hour, minute, second] = numbers(time, ':', [0..=23, 0..=59, 0..=59])?;
+    let offset = match zone.split_at(1) {
+        ("Z" | "z", "") => 0,
+        (sign @ ("+" | "-"), offset) => {
+            let [hours, minutes] = numbers(offset, ':', [0..=23, 0..=59])?;
+            (hours * 3600 + minutes * 60) * if sign == "-" { -1 } else { 1 }
+        }
+        _ => return None,
+    };
+    let days = days_before(year, month) + day - 1;
+    let seconds = days * DAY + hour * 3600 + minute * 60 + second - offset;
+    let is_valid = days < days_before(year, month + 1) && TIMESTAMP_SECONDS.contains(&seconds);
+    is_valid.then_some((seconds, nanos))
+}
+
+pub(super) fn parse_duration(text: &str) -> Option<(i64, i64)> {
+    let (sign, text) = text.strip_prefix('-').map_or((1, text), |text| (-1, text));
+    let (seconds, nanos) = split_fraction(text.strip_suffix('s')?)?;
+    let seconds = number(seconds).filter(|seconds| DURATION_SECONDS.contains(seconds))?;
+    Some((sign * seconds, sign * nanos))
+}
+
+/// The text before the dot, and the nanoseconds behind it.
+fn split_fraction(text: &str) -> Option<(&str, i64)> {
+    let Some((whole, digits)) = text.split_once('.') else { return Some((text, 0)) };
+    let missing = 9_u32.checked_sub(u32::try_from(digits.len()).ok()?)?;
+    Some((whole, number(digits)? * 10_i64.pow(missing)))
+}
+
+fn numbers<const N: usize>(
+    text: &str,
+    separator: char,
+    ranges: [RangeInclusive<i64>; N],
+) -> Option<[i64; N]> {
+    let (mut parts, mut result) = (text.split(separator), [0; N]);
+    for (place, range) in result.iter_mut().zip(ranges) {
+        *place = number(parts.next()?).filter(|number| range.contains(number))?;
+    }
+    parts.next().is_none().then_some(result)
+}
+
+fn number(digits: &str) -> Option<i64> {
+    digits.parse().ok().filter(|_| digits.bytes().all(|digit| digit.is_ascii_digit()))
+}

@@ -1,0 +1,262 @@
+//! From a tree to the bytes of a `FileDescriptorProto`. The numbers are those of its fields in `bundled.txt`.
+
+use std::collections::HashSet;
+
+use super::names::{Kind, Scope};
+use super::option_bytes::{self, Owner};
+use super::tree::{
+    Enum, Extend, Field, Label, Literal, Message, Range, Reserved, Service, Setting, Type, option,
+    word,
+};
+use super::wire::Raw;
+use super::{ProtobufSchema, normalize, print};
+
+/// A registry does not know the name of a file. Confluent's gives this one.
+const FILE_NAME: &str = "default";
+const TYPE_GROUP: i32 = 10;
+const TYPE_MESSAGE: i32 = 11;
+const TYPE_ENUM: i32 = 14;
+
+/// A message that is being written.
+#[derive(Default)]
+struct Out(Vec<u8>);
+
+impl Out {
+    fn named(name: &str) -> Self {
+        let mut out = Self::default();
+        out.text(1, name);
+        out
+    }
+
+    fn text(&mut self, number: i32, text: &str) {
+        Raw::Bytes(text.as_bytes()).put(number, &mut self.0);
+    }
+
+    fn int(&mut self, number: i32, value: i32) {
+        Raw::int(value).put(number, &mut self.0);
+    }
+
+    fn flag(&mut self, number: i32, is_set: bool) {
+        if is_set {
+            self.int(number, 1);
+        }
+    }
+
+    fn message(&mut self, number: i32, message: &Self) {
+        Raw::Bytes(&message.0).put(number, &mut self.0);
+    }
+
+    fn options(&mut self, number: i32, owner: Owner, scope: Scope<'_>, options: &[Setting]) {
+        let bytes = option_bytes::write(owner, scope, options);
+        if !bytes.is_empty() {
+            self.message(number, &Self(bytes));
+        }
+    }
+}
+
+pub(super) fn file(schema: &ProtobufSchema) -> Vec<u8> {
+    let (file, scope) = (&schema.file, schema.package());
+    let writer = Writer { is_proto3: file.is_proto3() };
+    let mut out = Out::named(FILE_NAME);
+    if !file.package.is_empty() {
+        out.text(2, &file.package);
+    }
+    // A client would fail on an import that has no reference. Such a file can only have declared options.
+    let imports = file.imports.iter().map(|path| (path, false));
+    let imports = imports.chain(file.public_imports.iter().map(|path| (path, true)));
+    let mut seen = HashSet::new();
+    let imports = imports.filter(|(path, _)| schema.imported(path).is_some() && seen.insert(*path));
+    for (index, (path, is_public)) in (0..).zip(imports) {
+        out.text(3, path);
+        if is_public {
+            out.int(10, index);
+        }
+    }
+    for message in
+        file.messages.iter().chain(extension_fields(&file.extends).filter_map(Field::group))
+    {
+        out.message(4, &writer.message(scope.child(&message.name), message));
+    }
+    file.enums.iter().for_each(|declared| out.message(5, &enumeration(scope, declared)));
+    file.services.iter().for_each(|declared| out.message(6, &service(scope, declared)));
+    writer.extends(scope, &file.extends, 7, &mut out);
+    out.options(8, Owner::File, scope, &file.options);
+    if let Some(syntax) = file.syntax {
+        out.text(12, syntax.name());
+    }
+    out.0
+}
+
+fn extension_fields(extends: &[Extend]) -> impl Iterator<Item = &Field> {
+    extends.iter().flat_map(|extend| &extend.fields)
+}
+
+#[derive(Clone, Copy)]
+struct Writer {
+    is_proto3: bool,
+}
+
+impl Writer {
+    fn message(self, scope: Scope<'_>, message: &Message) -> Out {
+        let mut out = Out::named(&message.name);
+        let mut oneofs = Vec::new();
+        for oneof in &message.oneofs {
+            let mut own = Out::named(&oneof.name);
+            own.options(2, Owner::Oneof, scope, &oneof.options);
+            oneofs.push(own);
+        }
+        let names = message.fields.iter().map(|field| &field.name);
+        let names = names.chain(message.oneofs.iter().map(|oneof| &oneof.name));
+        let mut names: HashSet<String> = names.cloned().collect();
+        for field in &message.fields {
+            let mut oneof = field.oneof;
+            if self.is_optional(field) {
+                let mut name = format!("_{}", field.name.strip_prefix('_').unwrap_or(&field.name));
+                if names.contains(&name) {
+                    name = format!("X{name}_{}", field.number);
+                }
+                oneof = Some(oneofs.len());
+                oneofs.push(Out::named(&name));
+                names.insert(name);
+            }
+            let mut own = self.field(scope, field);
+            if let Some(index) = oneof {
+                own.int(9, index as i32);
+            }
+            out.message(2, &own);
+        }
+        // The messages that the text does not show come last, so that the others keep their indexes.
+        let groups = message.fields.iter().chain(extension_fields(&message.extends));
+        for nested in message.messages.iter().chain(groups.filter_map(Field::group)) {
+            out.message(3, &self.message(scope.child(&nested.name), nested));
+        }
+        for entry in message.fields.iter().filter_map(|field| self.map_entry(scope, field)) {
+            out.message(3, &entry);
+        }
+        message.enums.iter().for_each(|declared| out.message(4, &enumeration(scope, declared)));
+        for statement in &message.extension_ranges {
+            for numbers in &statement.ranges {
+                let mut own = range(*numbers, 1);
+                own.options(3, Owner::ExtensionRange, scope, &statement.options);
+                out.message(5, &own);
+            }
+        }
+        self.extends(scope, &message.extends, 6, &mut out);
+        out.options(7, Owner::Message, scope, &message.options);
+        oneofs.iter().for_each(|oneof| out.message(8, oneof));
+        reserved(&message.reserved, 9, 1, &mut out);
+        out
+    }
+
+    /// Whether the field has proto3's `optional`, which a descriptor expresses by a oneof of its own.
+    fn is_optional(self, field: &Field) -> bool {
+        self.is_proto3 && field.label == Some(Label::Optional)
+    }
+
+    fn field(self, scope: Scope<'_>, field: &Field) -> Out {
+        let mut out = Out::named(&field.name);
+        out.int(3, field.number);
+        let label = if field.is_repeated() { Some(Label::Repeated) } else { field.label };
+        out.int(4, label.unwrap_or(Label::Optional) as i32);
+        let full_name = |id| format!(".{}", scope.at(id).full_name());
+        let (number, name) = match (&field.kind, scope.kind(&field.kind)) {
+            (Type::Map(..), _) => {
+                (TYPE_MESSAGE, Some(format!("{}.{}", full_name(scope.id), field.entry_name())))
+            }
+            (_, Kind::Scalar(scalar)) => (scalar as i32, None),
+            (_, Kind::Enum(id)) => (TYPE_ENUM, Some(full_name(id))),
+            (Type::Group(_), Kind::Message(id)) => (TYPE_GROUP, Some(full_name(id))),
+            (_, Kind::Message(id)) => (TYPE_MESSAGE, Some(full_name(id))),
+            (written, Kind::Unknown) => (TYPE_MESSAGE, Some(written.text())),
+        };
+        out.int(5, number);
+        if let Some(name) = name {
+            out.text(6, &name);
+        }
+        if !self.is_proto3 {
+            match option(&normalize::options(scope, &field.options), "default") {
+                Some(Literal::Bytes(bytes)) => out.text(7, &print::escaped_bytes(bytes)),
+                Some(Literal::Word(text) | Literal::Text(text)) => out.text(7, text),
+                _ => {}
+            }
+        }
+        out.options(8, Owner::Field, scope, &field.options);
+        if let Some(name) = word(&field.options, "json_name") {
+            out.text(10, name);
+        }
+        out.flag(17, self.is_optional(field));
+        out
+    }
+
+    fn map_entry(self, scope: Scope<'_>, field: &Field) -> Option<Out> {
+        let Type::Map(key, value) = &field.kind else { return None };
+        let mut out = Out::named(&field.entry_name());
+        for (number, name, kind) in
+            [(1, "key", Type::Scalar(*key)), (2, "value", (**value).clone())]
+        {
+            let (name, options) = (name.to_owned(), Vec::new());
+            let part = Field { label: None, kind, name, number, oneof: None, options };
+            out.message(2, &self.field(scope, &part));
+        }
+        let mark = Setting::plain("map_entry", Literal::Word("true".to_owned()));
+        out.options(7, Owner::Message, scope, &[mark]);
+        Some(out)
+    }
+
+    fn extends(self, scope: Scope<'_>, extends: &[Extend], list: i32, out: &mut Out) {
+        for extend in extends {
+            let target = normalize::qualified(scope, &extend.target);
+            for field in &extend.fields {
+                let mut own = self.field(scope, field);
+                own.text(2, &target);
+                out.message(list, &own);
+            }
+        }
+    }
+}
+
+/// `beyond` is 1 in messages, where the end of a range is the number behind it, and 0 in enums.
+fn range(numbers: Range, beyond: i32) -> Out {
+    let mut out = Out::default();
+    out.int(1, numbers.first);
+    out.int(2, numbers.end().saturating_add(beyond));
+    out
+}
+
+/// The list of reserved names follows that of the ranges, in messages and in enums.
+fn reserved(statements: &[Vec<Reserved>], list: i32, beyond: i32, out: &mut Out) {
+    for entry in statements.iter().flatten() {
+        match entry {
+            Reserved::Numbers(numbers) => out.message(list, &range(*numbers, beyond)),
+            Reserved::Name(name) => out.text(list + 1, name),
+        }
+    }
+}
+
+fn enumeration(scope: Scope<'_>, declared: &Enum) -> Out {
+    let mut out = Out::named(&declared.name);
+    for constant in &declared.constants {
+        let mut own = Out::named(&constant.name);
+        own.int(2, constant.number);
+        own.options(3, Owner::Constant, scope, &constant.options);
+        out.message(2, &own);
+    }
+    out.options(3, Owner::Enum, scope, &declared.options);
+    reserved(&declared.reserved, 4, 0, &mut out);
+    out
+}
+
+fn service(scope: Scope<'_>, declared: &Service) -> Out {
+    let mut out = Out::named(&declared.name);
+    for method in &declared.methods {
+        let mut own = Out::named(&method.name);
+        own.text(2, &normalize::qualified(scope, &method.request.message));
+        own.text(3, &normalize::qualified(scope, &method.response.message));
+        own.options(4, Owner::Method, scope, &method.options);
+        own.flag(5, method.request.is_stream);
+        own.flag(6, method.response.is_stream);
+        out.message(2, &own);
+    }
+    out.options(3, Owner::Service, scope, &declared.options);
+    out
+}
