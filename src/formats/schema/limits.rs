@@ -11,6 +11,10 @@ pub(super) const DEPTH_MAX: usize = 100;
 /// The nesting of a decoded value. Readers of JSON commonly stop at 128, and a response adds some levels.
 pub(super) const VALUE_DEPTH_MAX: usize = 100;
 
+pub(super) fn too_deep() -> SchemaError {
+    SchemaError::invalid(format!("the schema is nested too deeply: more than {DEPTH_MAX} levels"))
+}
+
 pub(super) fn check_texts(
     text: &str,
     references: &[Reference<'_>],

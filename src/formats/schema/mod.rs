@@ -1,7 +1,8 @@
 //! Schemas in Avro, Protobuf and JSON Schema, behind one interface: [`Schema`].
 //!
 //! Read this file first, then `framing` (how a record names its schema) and `limits`. Each format has a folder with a
-//! parser, a printer, a comparer and a codec.
+//! parser, a printer, a comparer and a codec. Avro and JSON Schema share `document` (JSON as Java reads and prints it),
+//! `comparison` (the walk over two schemas), `decimal` and `misfit`.
 //!
 //! Invariants:
 //! * No input or output, and no clock. A reference is resolved only among the texts that the caller passes in.
@@ -10,10 +11,16 @@
 //! * A comparison that reaches a limit is an incompatibility, never a silent "compatible".
 
 mod avro;
+mod comparison;
+mod decimal;
+mod document;
 pub mod framing;
 mod json;
 mod limits;
+mod misfit;
 mod protobuf;
+#[cfg(test)]
+mod tests;
 
 use std::fmt;
 
@@ -114,6 +121,11 @@ impl SchemaError {
     fn too_large(message: impl Into<String>) -> Self {
         Self { kind: ErrorKind::TooLarge, message: message.into() }
     }
+
+    fn in_reference(self, reference: &Reference<'_>) -> Self {
+        let name = misfit::short(reference.name);
+        Self { message: format!("in the reference \"{name}\": {}", self.message), ..self }
+    }
 }
 
 impl fmt::Display for SchemaError {
@@ -127,6 +139,7 @@ impl std::error::Error for SchemaError {}
 /// Stands for "new" or "old" in the template of a message. These are Unicode's noncharacters, made for such use.
 const READER: &str = "\u{fdd0}";
 const WRITER: &str = "\u{fdd1}";
+const ADVICE: &str = "\u{fdd2}";
 
 /// One reason why a schema cannot read the data of another.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -136,20 +149,26 @@ pub struct Incompatibility {
     /// The place in the schema.
     pub path: String,
     template: String,
+    /// The words for `ADVICE`: if the new schema reads, and if the old one does. Only the new one can be changed.
+    advice: [&'static str; 2],
 }
 
 impl Incompatibility {
     fn new(kind: &'static str, path: impl Into<String>, template: impl Into<String>) -> Self {
-        Self { kind, path: path.into(), template: template.into() }
+        Self { kind, path: path.into(), template: template.into(), advice: [""; 2] }
+    }
+
+    fn with_advice(self, advice: [&'static str; 2]) -> Self {
+        Self { advice, ..self }
     }
 
     /// The message in the shape of Confluent's registry.
     pub fn message(&self, reader: Reader) -> String {
-        let (reader, writer) = match reader {
-            Reader::New => ("new", "old"),
-            Reader::Old => ("old", "new"),
+        let (reader, writer, advice) = match reader {
+            Reader::New => ("new", "old", self.advice[0]),
+            Reader::Old => ("old", "new", self.advice[1]),
         };
-        self.template.replace(READER, reader).replace(WRITER, writer)
+        self.template.replace(ADVICE, advice).replace(READER, reader).replace(WRITER, writer)
     }
 }
 

@@ -1,0 +1,111 @@
+//! Decimal numbers without rounding: for the texts of numbers, `multipleOf`, and Avro's decimals.
+
+use std::fmt;
+
+/// The value is `digits` times ten to the power of `exponent`.
+#[derive(Debug)]
+pub(super) struct Decimal {
+    is_negative: bool,
+    /// Without leading zeros, and never empty.
+    digits: String,
+    exponent: i64,
+}
+
+impl Decimal {
+    pub(super) fn new(unscaled: i128, scale: u32) -> Self {
+        let digits = unscaled.unsigned_abs().to_string();
+        Self { is_negative: unscaled < 0, digits, exponent: -i64::from(scale) }
+    }
+
+    /// Reads a number as JSON spells it.
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let unsigned = text.strip_prefix('-').unwrap_or(text);
+        let (number, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
+        let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+        let all = [whole, fraction].concat();
+        if whole.is_empty() || number.ends_with('.') || !all.bytes().all(|b| b.is_ascii_digit()) {
+            return None;
+        }
+        let exponent = exponent.parse::<i32>().ok()?;
+        let exponent = i64::from(exponent) - fraction.len() as i64;
+        let digits = Some(all.trim_start_matches('0')).filter(|digits| !digits.is_empty());
+        let is_negative = digits.is_some() && text.starts_with('-');
+        let digits = digits.unwrap_or("0").to_owned();
+        // The printed exponent must be readable again.
+        i32::try_from(exponent + digits.len() as i64 - 1).ok()?;
+        Some(Self { is_negative, digits, exponent })
+    }
+
+    /// The number of digits between the first and the last one that is not zero.
+    pub(super) fn significant_digits(&self) -> usize {
+        self.digits.trim_end_matches('0').len()
+    }
+
+    /// The significant digits, and the exponent that goes with them.
+    fn reduced(&self) -> Option<(i128, i64)> {
+        let length = self.significant_digits().max(1);
+        let zeros = (self.digits.len() - length) as i64;
+        Some((self.digits[..length].parse().ok()?, self.exponent + zeros))
+    }
+
+    /// The integer that is this number with `scale` digits behind the point, if no digit is lost.
+    pub(super) fn unscaled(&self, scale: u32) -> Option<i128> {
+        let (digits, exponent) = self.reduced()?;
+        if digits == 0 {
+            return Some(0);
+        }
+        let power = 10_i128.checked_pow(u32::try_from(exponent + i64::from(scale)).ok()?)?;
+        digits.checked_mul(if self.is_negative { -power } else { power })
+    }
+
+    /// For numbers of up to 20 digits, which is all that serde_json has.
+    pub(super) fn is_multiple_of(&self, divisor: &Self) -> bool {
+        match (self.reduced(), divisor.reduced()) {
+            (Some((0, _)), _) => true,
+            (Some((digits, exponent)), Some((divisor @ 1.., divisor_exponent))) => {
+                // A divisor of 20 digits has fewer than 70 factors of two or five.
+                let zeros = (exponent - divisor_exponent).min(70);
+                let times_ten = |rest: i128, _| rest.saturating_mul(10) % divisor;
+                zeros >= 0 && (0..zeros).fold(digits % divisor, times_ten) == 0
+            }
+            _ => false,
+        }
+    }
+}
+
+/// As Java's `BigDecimal.toString`.
+impl fmt::Display for Decimal {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (sign, digits) = (if self.is_negative { "-" } else { "" }, &self.digits);
+        let magnitude = self.exponent + digits.len() as i64 - 1;
+        if self.exponent > 0 || magnitude < -6 {
+            let (first, rest) = digits.split_at(1);
+            let point = if rest.is_empty() { "" } else { "." };
+            return write!(formatter, "{sign}{first}{point}{rest}E{magnitude:+}");
+        }
+        let scale = self.exponent.unsigned_abs() as usize;
+        let padded = format!("{digits:0>width$}", width = scale + 1);
+        let (whole, fraction) = padded.split_at(padded.len() - scale);
+        let point = if scale == 0 { "" } else { "." };
+        write!(formatter, "{sign}{whole}{point}{fraction}")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn multiples_are_found_without_rounding() {
+        let is_multiple =
+            |a, b| Decimal::parse(a).unwrap().is_multiple_of(&Decimal::parse(b).unwrap());
+        for (a, b) in
+            [("19.99", "0.01"), ("0.3", "0.1"), ("10", "0.50"), ("0", "7"), ("1e308", "8")]
+        {
+            assert!(is_multiple(a, b), "{a} {b}");
+        }
+        for (a, b) in [("0.35", "0.1"), ("10", "3"), ("1e308", "3"), ("1", "0"), ("5", "10")] {
+            assert!(!is_multiple(a, b), "{a} {b}");
+        }
+    }
+}

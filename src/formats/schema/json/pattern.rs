@@ -1,0 +1,147 @@
+//! The regular expressions of one schema. Each is compiled when it is first used, within a budget of memory.
+
+use std::collections::HashMap;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use fancy_regex::{Error, Expr, ParseError, Regex, RegexBuilder};
+
+use crate::schema::misfit::short;
+
+/// A pattern is compiled with the first of these sizes that is enough, and pays for that.
+const SIZES: [usize; 3] = [32 << 10, 512 << 10, 8 << 20];
+const ALL_SIZES_MAX: usize = 64 << 20;
+const BACKTRACKS_MAX: usize = 20_000;
+/// The classes of a pattern take memory before its size is known.
+const SOURCE_BYTES_MAX: usize = 10_000;
+
+pub(super) type PatternId = usize;
+
+#[derive(Debug, Default)]
+pub(super) struct Patterns {
+    all: Vec<(String, OnceLock<Option<Box<Compiled>>>)>,
+    ids: HashMap<String, PatternId>,
+    spent: AtomicUsize,
+}
+
+#[derive(Debug)]
+struct Compiled {
+    regex: Regex,
+    /// The work for a match, and for 64 bytes of text.
+    work: (usize, usize),
+}
+
+impl Patterns {
+    pub(super) fn add(&mut self, source: &str) -> PatternId {
+        *self.ids.entry(source.to_owned()).or_insert_with(|| {
+            self.all.push((source.to_owned(), OnceLock::new()));
+            self.all.len() - 1
+        })
+    }
+
+    pub(super) fn source(&self, id: PatternId) -> &str {
+        &self.all[id].0
+    }
+
+    /// Whether the pattern is found in the text. `spend` is asked first, and may forbid the work.
+    pub(super) fn finds(
+        &self,
+        id: PatternId,
+        text: &str,
+        spend: impl FnOnce(usize) -> bool,
+    ) -> Result<bool, String> {
+        let (source, compiled) = &self.all[id];
+        let failed = |reason| format!("the pattern {} {reason}", short(source));
+        let compiled = compiled.get_or_init(|| self.compile(source)).as_ref();
+        let compiled = compiled
+            .ok_or_else(|| failed("is too large, or has a syntax that is not supported"))?;
+        let is_allowed = spend(compiled.work.0 + text.len().saturating_mul(compiled.work.1) / 64);
+        let found = is_allowed.then(|| compiled.regex.is_match(text).ok()).flatten();
+        found.ok_or_else(|| failed("takes too long"))
+    }
+
+    fn compile(&self, source: &str) -> Option<Box<Compiled>> {
+        let source = (source.len() <= SOURCE_BYTES_MAX).then(|| translate(source))?;
+        // Such a pattern is cut into pieces, each with an automaton of its own, and is matched by backtracking.
+        let pieces = backtracking_parts(&Expr::parse_tree(&source).ok()?.expr);
+        SIZES.into_iter().find_map(|size| {
+            let cost = size.saturating_mul(pieces.unwrap_or(1));
+            let pay = |spent: usize| spent.checked_add(cost).filter(|all| *all <= ALL_SIZES_MAX);
+            self.spent.fetch_update(Ordering::Relaxed, Ordering::Relaxed, pay).ok()?;
+            let mut builder = RegexBuilder::new(&source);
+            builder.backtrack_limit(BACKTRACKS_MAX).delegate_size_limit(size);
+            let regex = builder.delegate_dfa_size_limit(size).build().ok()?;
+            let per_text = size / SIZES[0];
+            let work = if pieces.is_some() { (300, 512 * per_text) } else { (1, 4 * per_text) };
+            Some(Box::new(Compiled { regex, work }))
+        })
+    }
+}
+
+/// The number of parts of an expression, if it needs more than an automaton: look-around, or a back reference.
+fn backtracking_parts(root: &Expr) -> Option<usize> {
+    let (mut left, mut count, mut is_plain) = (vec![root], 0, true);
+    while let Some(expr) = left.pop() {
+        match expr {
+            Expr::Empty | Expr::Literal { .. } | Expr::Assertion(_) => {}
+            Expr::Any { .. } | Expr::Delegate { .. } => count += 1,
+            Expr::Concat(_) | Expr::Alt(_) | Expr::Group(_) | Expr::Repeat { .. } => {}
+            // It is copied wherever it is called. JSON Schema has no such thing.
+            Expr::SubroutineCall(_) => return Some(usize::MAX),
+            _ => is_plain = false,
+        }
+        left.extend(expr.children_iter());
+    }
+    (!is_plain).then_some(count + 1)
+}
+
+/// Refuses only the mistakes that every dialect refuses. Java knows escapes that are unknown here.
+pub(super) fn check_syntax(source: &str) -> Result<(), String> {
+    match Expr::parse_tree(&translate(source)) {
+        Err(Error::ParseError(
+            _,
+            error @ (ParseError::GeneralParseError(_)
+            | ParseError::UnclosedOpenParen
+            | ParseError::InvalidClass
+            | ParseError::TrailingBackslash
+            | ParseError::RecursionExceeded),
+        )) => Err(error.to_string()),
+        _ => Ok(()),
+    }
+}
+
+/// In JSON Schema `\d` and `\w` are ASCII, an escaped sign is that sign, and a class has no classes or operators in it.
+fn translate(source: &str) -> String {
+    let (mut out, mut in_class, mut characters) = (String::new(), false, source.chars().peekable());
+    while let Some(character) = characters.next() {
+        match character {
+            '\\' => match characters.next() {
+                Some(letter @ ('d' | 'D' | 'w' | 'W' | 's' | 'S')) => {
+                    out.push_str(match letter {
+                        'd' => "[0-9]",
+                        'D' => "[^0-9]",
+                        'w' => "[0-9A-Za-z_]",
+                        'W' => "[^0-9A-Za-z_]",
+                        's' => "\\s",
+                        _ => "\\S",
+                    });
+                    if in_class && characters.next_if_eq(&'-').is_some() {
+                        out.push_str("\\-");
+                    }
+                }
+                Some(letter) if letter.is_ascii_alphanumeric() => out.extend(['\\', letter]),
+                Some(sign) => out.push_str(&format!("\\x{{{:x}}}", u32::from(sign))),
+                None => out.push('\\'),
+            },
+            '[' | '&' | '~' if in_class => {
+                out.push_str(&format!("\\x{{{:x}}}", u32::from(character)))
+            }
+            '[' | ']' => {
+                in_class = character == '[';
+                out.push(character);
+            }
+            _ => out.push(character),
+        }
+    }
+    out
+}
