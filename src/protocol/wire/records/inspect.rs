@@ -1,8 +1,8 @@
 //! Checks single records against the topic's settings, and collects the errors.
 
 use super::header::{BatchHeader, NO_TIMESTAMP, TimestampType};
-use super::record::PartialRecord;
-use super::validate::{Fault, Options, Rejected};
+use super::record::{PartialRecord, Record};
+use super::validate::{Fault, Judge, Options, Rejected};
 use crate::error::ErrorCode;
 use crate::types::Millis;
 
@@ -62,6 +62,16 @@ impl<'a> Inspector<'a> {
         }
         self.max_timestamp = self.max_timestamp.max(record.timestamp);
         self.index = self.index.wrapping_add(1);
+    }
+
+    /// Has a judge check the next record, before [`Self::see`].
+    #[inline(always)]
+    pub(super) fn ask(&mut self, judge: Judge<'_>, record: &Record<'_>) {
+        if self.errors.len() < RECORD_ERRORS_MAX
+            && let Err(message) = judge(record)
+        {
+            self.fail(message);
+        }
     }
 
     #[cold]

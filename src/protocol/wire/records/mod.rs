@@ -45,5 +45,6 @@ pub use mutate::BatchMut;
 pub use record::{Headers, PartialRecord, Record, RecordHeader, Records};
 pub use stream::RecordStream;
 pub use validate::{
-    Depth, Fault, Options, Origin, Rejected, Target, Validated, check, check_request,
+    Depth, Fault, Judge, Options, Origin, Rejected, Target, Validated, check, check_each,
+    check_request,
 };

@@ -160,6 +160,21 @@ impl<'a> Records<'a> {
         }
     }
 
+    /// Calls `see` for the remaining records.
+    pub(super) fn walk_whole(
+        mut self,
+        mut see: impl FnMut(&Record<'a>),
+    ) -> Result<(), RecordsError> {
+        while self.left > 0 && !self.ended {
+            self.left -= 1;
+            see(&Record::parse(&self.base, self.data, &mut self.at)?);
+        }
+        match self.ended {
+            true => Ok(()),
+            false => self.end().map_or(Ok(()), |end| end.map(|_| ())),
+        }
+    }
+
     fn end(&mut self) -> Option<Result<Record<'a>, RecordsError>> {
         self.ended = true;
         if self.left < 0 {
@@ -252,6 +267,7 @@ pub(super) fn size_error(error: VarintError) -> RecordsError {
 
 impl<'a> Record<'a> {
     /// The record without its key, value and headers.
+    #[inline(always)]
     pub(crate) fn partial(&self) -> PartialRecord {
         let size = |field: Option<&[u8]>| {
             field.map_or(-1, |bytes| i32::try_from(bytes.len()).unwrap_or(i32::MAX))
@@ -270,6 +286,12 @@ impl<'a> Record<'a> {
         let size_in_bytes = record.size_in_bytes + begin - *at;
         *at = cursor.at;
         Ok(Self { size_in_bytes, ..record })
+    }
+
+    /// The record at the start of `data`; none if it is incomplete, malformed, or larger than `max_bytes`.
+    #[inline(always)]
+    pub(super) fn within(base: &Base, data: &'a [u8], max_bytes: usize) -> Option<Self> {
+        Self::parse(base, data, &mut 0).ok().filter(|record| record.size_in_bytes <= max_bytes)
     }
 
     /// Decodes a record from `body`. The record should have `size` bytes.

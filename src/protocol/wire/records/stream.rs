@@ -144,6 +144,30 @@ impl<'a> RecordStream<'a> {
         }
     }
 
+    /// Calls `see` for all remaining records. Only those that continue in another block are copied.
+    pub(super) fn walk_whole(
+        &mut self,
+        mut see: impl FnMut(&Record<'_>),
+    ) -> Result<(), RecordsError> {
+        loop {
+            let buffer = self.reader.fill_buf()?;
+            let mut at = 0;
+            while self.left > 0
+                && let Some(record) =
+                    Record::within(&self.base, &buffer[at..], self.max_record_bytes)
+            {
+                at += record.size_in_bytes;
+                self.left -= 1;
+                see(&record);
+            }
+            self.reader.consume(at);
+            match self.next_record()? {
+                Some(record) => see(&record),
+                None => return Ok(()),
+            }
+        }
+    }
+
     /// Whether another record follows. Additional bytes after the last one are an error.
     fn begin(&mut self) -> Result<bool, RecordsError> {
         if self.left > 0 {

@@ -19,6 +19,7 @@ use super::error::RecordsError;
 use super::header::{BatchHeader, LOG_OVERHEAD, MAGIC_END, NO_TIMESTAMP, TimestampType, i32_at};
 use super::inspect::{Inspector, RecordError};
 use super::mutate::BatchMut;
+use super::record::Record;
 use super::stream::RecordStream;
 use crate::error::{ApiError, ErrorCode};
 use crate::types::{Millis, PartitionId};
@@ -227,7 +228,19 @@ fn is_one_batch(records: &[u8]) -> bool {
 }
 
 /// Checks `records`, and converts them to the form that the topic stores. Drops an incomplete batch after the first.
-pub fn check(mut records: Bytes, options: &Options<'_>) -> Result<Validated, Rejected> {
+pub fn check(records: Bytes, options: &Options<'_>) -> Result<Validated, Rejected> {
+    check_each(records, options, None)
+}
+
+/// A further check of each record. Its error is the message for the producer.
+pub type Judge<'a> = &'a mut dyn FnMut(&Record<'_>) -> Result<(), String>;
+
+/// As [`check`], and shows each record to `judge` on the way, so that the batch is unpacked only once.
+pub fn check_each(
+    mut records: Bytes,
+    options: &Options<'_>,
+    judge: Option<Judge<'_>>,
+) -> Result<Validated, Rejected> {
     let batch = only_batch(&records, options)?;
     check_header(batch.header(), options)?;
     let source = batch.header().codec()?;
@@ -239,14 +252,15 @@ pub fn check(mut records: Bytes, options: &Options<'_>) -> Result<Validated, Rej
     };
     let header = *batch.header();
     let validated = if source == target.codec {
-        let max_timestamp = match source {
-            Codec::None => walk_plain(&batch, options)?,
-            _ => walk_packed(&batch, options)?,
+        let max_timestamp = match (source, judge) {
+            (Codec::None, None) => walk_plain(&batch, options)?,
+            (Codec::None, Some(judge)) => judge_plain(&batch, options, judge)?,
+            (_, judge) => walk_packed(&batch, options, judge)?,
         };
         records.truncate(header.size_in_bytes());
         in_place(records, header, max_timestamp, options)?
     } else {
-        rebuild(&batch, target, options)?
+        rebuild(&batch, target, options, judge)?
     };
     check_segment(&validated, options)?;
     Ok(validated)
@@ -333,24 +347,52 @@ fn walk_plain(batch: &Batch<'_>, options: &Options<'_>) -> Result<Millis, Reject
     inspector.finish()
 }
 
+/// The same with a judge.
+fn judge_plain(
+    batch: &Batch<'_>,
+    options: &Options<'_>,
+    judge: Judge<'_>,
+) -> Result<Millis, Rejected> {
+    let mut inspector = Inspector::new(batch.header(), options);
+    batch.payload(0)?.records().walk_whole(|record| {
+        inspector.ask(judge, record);
+        inspector.see(record.partial(), "DefaultRecord");
+    })?;
+    inspector.finish()
+}
+
 /// Checks compressed records as far as needed, and returns their latest timestamp.
 ///
 /// Offsets must be 0, 1, 2 and so on. Kafka refuses others as well: it tries to assign new offsets, and fails because
 /// it has skipped the keys and values. Only a change of the codec assigns new offsets.
-fn walk_packed(batch: &Batch<'_>, options: &Options<'_>) -> Result<Millis, Rejected> {
+fn walk_packed(
+    batch: &Batch<'_>,
+    options: &Options<'_>,
+    judge: Option<Judge<'_>>,
+) -> Result<Millis, Rejected> {
     let header = batch.header();
-    if !needs_records(header, options) {
+    if judge.is_none() && !needs_records(header, options) {
         return Ok(header.max_timestamp);
     }
     let mut inspector = Inspector::new(header, options);
     let mut stream = stream(batch, options)?;
     let mut in_order = true;
     let mut expected = header.base_offset;
-    stream.walk(|partial| {
-        in_order &= partial.offset == expected;
+    let mut follow = |offset| {
+        in_order &= offset == expected;
         expected = expected.wrapping_add(1);
-        inspector.see(partial, "PartialDefaultRecord");
-    })?;
+    };
+    match judge {
+        None => stream.walk(|partial| {
+            follow(partial.offset);
+            inspector.see(partial, "PartialDefaultRecord");
+        })?,
+        Some(judge) => stream.walk_whole(|record| {
+            follow(record.offset);
+            inspector.ask(judge, record);
+            inspector.see(record.partial(), "PartialDefaultRecord");
+        })?,
+    }
     let max_timestamp = inspector.finish()?;
     if !in_order {
         let (topic, partition) = (options.topic, options.partition);
@@ -405,6 +447,7 @@ fn rebuild(
     batch: &Batch<'_>,
     target: Compression,
     options: &Options<'_>,
+    mut judge: Option<Judge<'_>>,
 ) -> Result<Validated, Rejected> {
     let Options { topic, partition, max_message_bytes: limit, .. } = options;
     let too_large = |size: usize| {
@@ -418,6 +461,9 @@ fn rebuild(
     let mut builder = rebuilt(batch.header(), target, options);
     let mut stream = stream(batch, options)?;
     while let Some(record) = stream.next_record()? {
+        if let Some(judge) = &mut judge {
+            inspector.ask(*judge, &record);
+        }
         inspector.see(record.partial(), "DefaultRecord");
         builder.append_renumbered(&record);
         if is_over(builder.size_so_far(), *limit) {
