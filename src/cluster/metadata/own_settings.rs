@@ -16,7 +16,7 @@ use super::image::Image;
 use crate::types::TopicId;
 use crate::wire::stored::metadata::ConfigRecord;
 
-/// The only own setting of topics.
+/// The setting of topics that names a master key.
 pub const ENCRYPTION_KEY: &str = "encryption.key";
 
 /// The master key of a topic whose setting was removed. It exists only as a copy, so that new replicas are encrypted as
@@ -25,6 +25,18 @@ pub const FORMER_ENCRYPTION_KEY: &str = "former.encryption.key";
 
 /// The value that stands for plain records.
 pub const NO_MASTER_KEY: &str = "none";
+
+/// The other own settings of topics.
+pub const TOPIC_KEYS: [&str; 8] = [
+    "confluent.key.schema.validation",
+    "confluent.key.subject.name.strategy",
+    "confluent.value.schema.validation",
+    "confluent.value.subject.name.strategy",
+    "redpanda.key.schema.id.validation",
+    "redpanda.key.subject.name.strategy",
+    "redpanda.value.schema.id.validation",
+    "redpanda.value.subject.name.strategy",
+];
 
 /// The own settings of groups.
 pub const GROUP_KEYS: [&str; 6] = [
@@ -64,7 +76,8 @@ pub(super) fn is_copy(record: &ConfigRecord) -> bool {
 pub(super) fn missing<'a>(image: &Image, name: &'a str) -> Option<(ConfigResource, &'a str)> {
     let (resource, key) = match name.strip_prefix(TOPIC) {
         Some(rest) => {
-            let (key, id) = rest.split_once(':').filter(|(key, _)| *key == ENCRYPTION_KEY)?;
+            let is_own = |key: &str| key == ENCRYPTION_KEY || TOPIC_KEYS.contains(&key);
+            let (key, id) = rest.split_once(':').filter(|(key, _)| is_own(key))?;
             let topic = image.topics.by_id(id.parse().ok()?)?;
             (ConfigResource::new(ResourceType::TOPIC, &*topic.name), key)
         }

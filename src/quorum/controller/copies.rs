@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, HashMap};
 use crate::metadata::Image;
 use crate::metadata::configs::ResourceType;
 use crate::metadata::own_settings::{
-    self, ENCRYPTION_KEY, FORMER_ENCRYPTION_KEY, GROUP_KEYS, NO_MASTER_KEY, of_group, of_topic,
+    self, ENCRYPTION_KEY, FORMER_ENCRYPTION_KEY, GROUP_KEYS, NO_MASTER_KEY, TOPIC_KEYS, of_group,
+    of_topic,
 };
 use crate::raft::events::VersionedRecord;
 use crate::types::TopicId;
@@ -43,8 +44,10 @@ pub(super) fn with_copies(
                 Vec::new()
             }
             MetadataRecord::RemoveTopic(topic) => [ENCRYPTION_KEY, FORMER_ENCRYPTION_KEY]
+                .into_iter()
+                .chain(TOPIC_KEYS)
                 .map(|key| (of_topic(key, topic.topic_id), None))
-                .into(),
+                .collect(),
             MetadataRecord::Config(config) => changes_by(image, &created, config, deletes_by_name),
             _ => Vec::new(),
         };
@@ -64,6 +67,10 @@ fn changes_by(
     match ResourceType(config.resource_type) {
         ResourceType::GROUP if GROUP_KEYS.contains(&key) => {
             of_group(key, resource).map(|name| (name, value.clone())).into_iter().collect()
+        }
+        ResourceType::TOPIC if TOPIC_KEYS.contains(&key) => {
+            let id = created.get(resource).copied().or_else(|| image.topics.id(resource));
+            id.map(|id| (of_topic(key, id), value.clone())).into_iter().collect()
         }
         ResourceType::TOPIC if key == ENCRYPTION_KEY => {
             let id = created.get(resource).copied().or_else(|| image.topics.id(resource));
@@ -92,6 +99,9 @@ pub(super) fn catch_up(image: &Image) -> Vec<VersionedRecord> {
         if let Some(value) = own.or_else(former) {
             wanted.insert(of_topic(key, topic.id), Some(value.to_owned()));
         }
+        let settings = image.configs.topic(&topic.name).into_iter().flat_map(|all| all.iter());
+        let own = settings.filter(|(key, _)| TOPIC_KEYS.contains(&key.as_str()));
+        wanted.extend(own.map(|(key, value)| (of_topic(key, topic.id), Some(value.clone()))));
     }
     for (group, settings) in image.configs.of_kind(ResourceType::GROUP) {
         let copy = |key: &&str| Some((of_group(key, group)?, Some(settings.get(*key)?.clone())));
@@ -156,7 +166,13 @@ mod tests {
     }
 
     fn settings() -> Vec<VersionedRecord> {
-        vec![topic(1), key(Some("k")), set(ResourceType::GROUP, "a:b", GROUP_KEYS[0], Some("5"))]
+        let validated = set(ResourceType::TOPIC, "t", TOPIC_KEYS[2], Some("true"));
+        vec![
+            topic(1),
+            key(Some("k")),
+            validated,
+            set(ResourceType::GROUP, "a:b", GROUP_KEYS[0], Some("5")),
+        ]
     }
 
     #[test]

@@ -43,8 +43,37 @@ pub fn new_topic(config: &Config, name: &str) -> CreatableTopic {
                 ("segment.bytes", config.share_coordinator_state_topic_segment_bytes().to_string()),
             ],
         ),
+        _ if name == config.schema_registry_topic()
+            && config.schema_registry_listener().is_some() =>
+        {
+            return schemas_topic(config);
+        }
         _ => (-1, -1, Vec::new()),
     };
+    topic(name, (num_partitions, replication_factor), settings)
+}
+
+/// The topic of the schema registry. Each record is synced: a power failure must not free an id that records have.
+pub fn schemas_topic(config: &Config) -> CreatableTopic {
+    let settings = [
+        ("cleanup.policy", "compact"),
+        ("flush.messages", "1"),
+        ("max.message.bytes", "4194304"),
+        ("unclean.leader.election.enable", "false"),
+    ];
+    let settings = settings.map(|(name, value)| (name, value.to_owned())).into();
+    topic(
+        config.schema_registry_topic(),
+        (1, config.schema_registry_topic_replication_factor()),
+        settings,
+    )
+}
+
+fn topic(
+    name: &str,
+    (num_partitions, replication_factor): (i32, i16),
+    settings: Vec<(&str, String)>,
+) -> CreatableTopic {
     let config = |(name, value): (&str, String)| CreatableTopicConfig {
         name: name.to_owned(),
         value: Some(value),

@@ -298,6 +298,21 @@ accessors! {
     pub console_plaintext_passwords: bool = "console.plaintext.passwords";
     pub console_security_protocol: text = "console.security.protocol";
 
+    // The schema registry, and records over HTTP.
+    pub rest_consumer_instance_timeout_ms: i32 = "rest.consumer.instance.timeout.ms";
+    pub rest_consumer_instances_max: i32 = "rest.consumer.instances.max";
+    pub rest_enable: bool = "rest.enable";
+    pub schema_registry_allow_anonymous: bool = "schema.registry.allow.anonymous";
+    pub schema_registry_broker_listener: text = "schema.registry.broker.listener";
+    pub schema_registry_compatibility_level: text = "schema.registry.compatibility.level";
+    pub schema_registry_host_names: list = "schema.registry.host.names";
+    pub(super) schema_registry_listener_text: text = "schema.registry.listener";
+    pub schema_registry_plaintext_passwords: bool = "schema.registry.plaintext.passwords";
+    pub schema_registry_security_protocol: text = "schema.registry.security.protocol";
+    pub schema_registry_topic: text = "schema.registry.topic";
+    pub schema_registry_topic_protected: bool = "schema.registry.topic.protected";
+    pub schema_registry_topic_replication_factor: i16 = "schema.registry.topic.replication.factor";
+
     // Dead-letter queues.
     pub dead_letter_auto_create_topics_enable: bool = "errors.deadletterqueue.auto.create.topics.enable";
     pub dead_letter_topic_name_prefix: text = "errors.deadletterqueue.topic.name.prefix";

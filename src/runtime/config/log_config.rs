@@ -42,6 +42,17 @@ pub enum TimestampType {
     LogAppendTime,
 }
 
+/// The rule that gives the subject of a record's schema.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NameStrategy {
+    /// By the topic.
+    Topic,
+    /// By the name of the record.
+    Record,
+    /// By both.
+    TopicRecord,
+}
+
 /// A topic's settings. Names, units and meanings are those of Kafka's topic configuration.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LogConfig {
@@ -111,6 +122,10 @@ pub struct LogConfig {
     pub encryption_key: Option<Arc<str>>,
     /// Whether the setting says that they are not encrypted, and is not just missing.
     pub encryption_off: bool,
+    /// The rule for the subjects of keys, if their schema ids are validated.
+    pub key_schemas: Option<NameStrategy>,
+    /// The same for values.
+    pub value_schemas: Option<NameStrategy>,
 }
 
 impl LogConfig {
@@ -197,6 +212,8 @@ impl LogConfig {
             takes_dead_letters: read.boolean("errors.deadletterqueue.group.enable"),
             encryption_key: master_key(read.text("encryption.key")).map(Arc::from),
             encryption_off: read.text("encryption.key") == "none",
+            key_schemas: read.schemas("key"),
+            value_schemas: read.schemas("value"),
         })
     }
 
@@ -262,6 +279,23 @@ impl Reader<'_> {
             Some(Value::List(entries)) => entries,
             _ => &[],
         }
+    }
+
+    /// The validation of keys or of values. Either vendor's name turns it on, and chooses another strategy.
+    fn schemas(&self, side: &str) -> Option<NameStrategy> {
+        let is_on = self.boolean(&format!("confluent.{side}.schema.validation"))
+            || self.boolean(&format!("redpanda.{side}.schema.id.validation"));
+        let strategy = |vendor: &str| match self
+            .text(&format!("{vendor}.{side}.subject.name.strategy"))
+            .rsplit('.')
+            .next()
+        {
+            Some("RecordNameStrategy") => Some(NameStrategy::Record),
+            Some("TopicRecordNameStrategy") => Some(NameStrategy::TopicRecord),
+            _ => None,
+        };
+        let chosen = || strategy("confluent").or_else(|| strategy("redpanda"));
+        is_on.then(|| chosen().unwrap_or(NameStrategy::Topic))
     }
 
     fn compression(&self) -> Result<Compression, String> {
@@ -402,6 +436,20 @@ mod tests {
         assert_eq!(key(&[]).as_deref(), Some("all"));
         assert_eq!(key(&[("encryption.key", "own")]).as_deref(), Some("own"));
         assert_eq!(key(&[("encryption.key", "none")]), None);
+    }
+
+    #[test]
+    fn schema_ids_are_validated_under_the_names_of_both_vendors() {
+        let class = "io.confluent.kafka.serializers.subject.TopicRecordNameStrategy";
+        let overrides = [
+            ("redpanda.key.schema.id.validation", "true"),
+            ("confluent.value.schema.validation", "true"),
+            ("redpanda.value.subject.name.strategy", class),
+        ];
+        let config = topic(&[], &overrides).expect("settings");
+        assert_eq!(config.key_schemas, Some(NameStrategy::Topic));
+        assert_eq!(config.value_schemas, Some(NameStrategy::TopicRecord));
+        assert_eq!(topic(&[], &overrides[2..]).expect("settings").value_schemas, None);
     }
 
     #[test]

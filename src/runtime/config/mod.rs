@@ -53,7 +53,8 @@ pub(crate) use environment::settings_in_container;
 pub use java_switches::java_switch;
 pub use listener::{Listener, SecurityProtocol, Voter};
 pub use log_config::{
-    Compression, LogConfig, NO_MASTER_KEYS, TimestampType, master_key, validate_topic_values,
+    Compression, LogConfig, NO_MASTER_KEYS, NameStrategy, TimestampType, master_key,
+    validate_topic_values,
 };
 pub use properties::{parse_properties, path_in_java};
 pub use providers::resolve as resolve_references;

@@ -422,6 +422,12 @@ impl Config {
         Some((if host.is_empty() { "127.0.0.1" } else { host }, port))
     }
 
+    /// `schema.registry.listener`, in the same way.
+    pub fn schema_registry_listener(&self) -> Option<(&str, u16)> {
+        let (host, port) = split_address(self.schema_registry_listener_text())?;
+        Some((if host.is_empty() { "127.0.0.1" } else { host }, port))
+    }
+
     /// `max.connections.per.ip.overrides`: hosts and their own limits.
     pub fn max_connections_per_ip_overrides(&self) -> Vec<(String, i32)> {
         let entries = value::parse_list(self.max_connections_per_ip_overrides_text());

@@ -36,8 +36,34 @@ pub static OWN: &[Key] = keys! {
         "Where monitoring is answered (GET /metrics, /status, /healthz, /readyz): host:port, or :port for every address. Empty: nowhere.";
     "replica.page.cache.bytes": Long = "67108864", AtLeast(-1), Low, ClusterWide,
         "How many of its newest bytes a follower keeps in the page cache. -1: as many as the system likes, as in Kafka.";
+    "rest.consumer.instance.timeout.ms": Int = "300000", AtLeast(1), Low, ReadOnly,
+        "How long a consumer instance of the HTTP interface lives without a call.";
+    "rest.consumer.instances.max": Int = "256", AtLeast(0), Low, ReadOnly,
+        "How many consumer instances of the HTTP interface one broker keeps.";
+    "rest.enable": Boolean = "true", Any, Medium, ReadOnly,
+        "Whether the listener of the schema registry also serves records and administration over HTTP.";
     "sasl.oauthbearer.allowed.urls": List = "", List, Medium, PerBroker,
         "The addresses from which OAUTHBEARER may fetch keys and tokens; for Kafka a switch of the Java VM.";
+    "schema.registry.allow.anonymous": Boolean = "false", Any, Low, ReadOnly,
+        "Whether the schema registry serves clients without a login, as User:ANONYMOUS, although the broker has users.";
+    "schema.registry.broker.listener": String = "", Any, Low, ReadOnly,
+        "The broker's listener whose users the schema registry has. Empty: the first one with passwords or tokens.";
+    "schema.registry.compatibility.level": String = "BACKWARD", OneOf(&["NONE", "BACKWARD", "BACKWARD_TRANSITIVE", "FORWARD", "FORWARD_TRANSITIVE", "FULL", "FULL_TRANSITIVE"]), Medium, ClusterWide,
+        "The level of compatibility of subjects for which the schema registry has none.";
+    "schema.registry.host.names": List = "", List, Low, ReadOnly,
+        "The names by which browsers may reach the schema registry, besides addresses and localhost, and from whose pages it takes calls.";
+    "schema.registry.listener": String = "", Endpoint, Medium, ReadOnly,
+        "Where clients find the schema registry: host:port, or :port for this machine alone. Empty: nowhere.";
+    "schema.registry.plaintext.passwords": Boolean = "false", Any, Low, ReadOnly,
+        "Whether the schema registry takes passwords and tokens over plain HTTP from other machines.";
+    "schema.registry.security.protocol": String = "PLAINTEXT", OneOf(&["PLAINTEXT", "SSL"]), Medium, ReadOnly,
+        "SSL: the schema registry speaks HTTPS, with the ssl settings of a listener called registry.";
+    "schema.registry.topic": String = "_schemas", Any, Medium, ReadOnly,
+        "The topic that has the schemas. All brokers need the same.";
+    "schema.registry.topic.protected": Boolean = "true", Any, Low, ClusterWide,
+        "Whether brokers with a schema registry refuse to delete its topic, to add partitions, and to change its cleanup.policy.";
+    "schema.registry.topic.replication.factor": Short = "3", AtLeast(1), Medium, ReadOnly,
+        "The number of replicas of a new topic for schemas, or fewer if the cluster has fewer brokers.";
     "ssl.crl.location": String = "", Any, Medium, PerBroker,
         "Files with lists of revoked certificates, separated by commas.";
 };

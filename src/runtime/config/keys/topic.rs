@@ -7,6 +7,16 @@
 use super::Validator::*;
 use super::{Key, keys};
 
+/// The rules for the names of subjects: short, and as the classes of Confluent's serializers.
+const NAME_STRATEGIES: &[&str] = &[
+    "TopicNameStrategy",
+    "RecordNameStrategy",
+    "TopicRecordNameStrategy",
+    "io.confluent.kafka.serializers.subject.TopicNameStrategy",
+    "io.confluent.kafka.serializers.subject.RecordNameStrategy",
+    "io.confluent.kafka.serializers.subject.TopicRecordNameStrategy",
+];
+
 /// The settings of one topic. By name.
 pub static TOPIC: &[Key] = keys! {
     "cleanup.policy": List = "delete", ListOf(&["compact", "delete"]), Medium, ClusterWide,
@@ -19,6 +29,14 @@ pub static TOPIC: &[Key] = keys! {
         "Codec in which batches are stored. \"producer\" keeps what the producer chose.";
     "compression.zstd.level": Int = "3", Between(-131_072, 22), Medium, ClusterWide,
         "Level of Zstandard where the broker compresses.";
+    "confluent.key.schema.validation": Boolean = "false", Any, Internal, ClusterWide,
+        "Whether the broker refuses a record whose key does not name a schema of the right subject. Not Kafka's.";
+    "confluent.key.subject.name.strategy": String = "TopicNameStrategy", OneOf(NAME_STRATEGIES), Internal, ClusterWide,
+        "The rule that gives the subject of a key's schema. Not Kafka's.";
+    "confluent.value.schema.validation": Boolean = "false", Any, Internal, ClusterWide,
+        "Whether the broker refuses a record whose value does not name a schema of the right subject. Not Kafka's.";
+    "confluent.value.subject.name.strategy": String = "TopicNameStrategy", OneOf(NAME_STRATEGIES), Internal, ClusterWide,
+        "The rule that gives the subject of a value's schema. Not Kafka's.";
     "delete.retention.ms": Long = "86400000", AtLeast(0), Medium, ClusterWide,
         "How long tombstones stay in a compacted topic.";
     "encryption.key": String = "", Any, Internal, ClusterWide,
@@ -63,6 +81,14 @@ pub static TOPIC: &[Key] = keys! {
         "Copies that must have a record before a producer with acks=all is answered.";
     "preallocate": Boolean = "false", Any, Medium, ClusterWide,
         "Whether the file of a new segment gets its full size at once.";
+    "redpanda.key.schema.id.validation": Boolean = "false", Any, Internal, ClusterWide,
+        "Redpanda's name for confluent.key.schema.validation.";
+    "redpanda.key.subject.name.strategy": String = "TopicNameStrategy", OneOf(NAME_STRATEGIES), Internal, ClusterWide,
+        "Redpanda's name for confluent.key.subject.name.strategy.";
+    "redpanda.value.schema.id.validation": Boolean = "false", Any, Internal, ClusterWide,
+        "Redpanda's name for confluent.value.schema.validation.";
+    "redpanda.value.subject.name.strategy": String = "TopicNameStrategy", OneOf(NAME_STRATEGIES), Internal, ClusterWide,
+        "Redpanda's name for confluent.value.subject.name.strategy.";
     "remote.copy.lag.bytes": Long = "-1", AtLeast(-1), Medium, ClusterWide,
         "Newer bytes of a partition before a segment goes to remote storage. -1 follows local retention.";
     "remote.copy.lag.ms": Long = "0", AtLeast(-1), Medium, ClusterWide,
