@@ -1,0 +1,214 @@
+//! Parses a schema with its references, and recognises a schema among stored versions.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use md5::{Digest, Md5};
+
+use super::content::{Content, Hash, Prints, Version};
+use super::contract::VERSION_PROPERTY;
+use super::fault::Fault;
+use super::state::State;
+use crate::schema::{self, Format, Schema, Strictness, TEXT_BYTES_MAX};
+
+/// The longest chain of references.
+const DEPTH_MAX: usize = 100;
+/// The most schemas that one schema uses, directly or not, and their size together.
+const REFERENCES_MAX: usize = 1_000;
+const REFERENCED_BYTES_MAX: usize = 16 * TEXT_BYTES_MAX;
+
+/// The search for the texts that a schema needs.
+struct Search<'a> {
+    state: &'a State,
+    with_deleted: bool,
+    /// The versions on the way to the current one.
+    chain: Vec<&'a Version>,
+    names: BTreeSet<&'a str>,
+    /// Each text comes after those that it needs.
+    found: Vec<schema::Reference<'a>>,
+    bytes: usize,
+}
+
+impl<'a> Search<'a> {
+    fn visit(&mut self, referrer: &str, content: &'a Content) -> Result<(), Fault> {
+        for reference in &content.references {
+            let (subject, number) = (reference.subject_from(referrer), reference.version);
+            let Some(version) = self.state.version(&subject, number, self.with_deleted) else {
+                return Err(Fault::invalid_schema(format!(
+                    "No schema reference found for subject \"{subject}\" and version {number}"
+                )));
+            };
+            if self.chain.iter().any(|known| std::ptr::eq(*known, &**version)) {
+                let show = |one: &&Version| format!("{} version {}", one.subject, one.number);
+                let chain: Vec<_> = self.chain.iter().chain([&&**version]).map(show).collect();
+                let chain = chain.join(" -> ");
+                return Err(Fault::invalid_schema(format!(
+                    "its references form a circle: {chain}"
+                )));
+            }
+            if !self.names.insert(&reference.name) {
+                continue;
+            }
+            self.bytes += version.content.text.len();
+            self.check_limits()?;
+            self.chain.push(version);
+            self.visit(&version.subject, &version.content)?;
+            self.chain.pop();
+            self.found
+                .push(schema::Reference { name: &reference.name, text: &version.content.text });
+        }
+        Ok(())
+    }
+
+    fn check_limits(&self) -> Result<(), Fault> {
+        if self.chain.len() >= DEPTH_MAX {
+            Err(Fault::too_large(format!("its references are more than {DEPTH_MAX} deep")))
+        } else if self.names.len() > REFERENCES_MAX || self.bytes > REFERENCED_BYTES_MAX {
+            Err(Fault::too_large(format!(
+                "it refers to more than {REFERENCES_MAX} schemas, or {REFERENCED_BYTES_MAX} bytes"
+            )))
+        } else {
+            Ok(())
+        }
+    }
+}
+
+/// Parses a schema of `subject`. A new one cannot refer to deleted versions.
+fn parse(
+    state: &State,
+    subject: &str,
+    content: &Content,
+    (strictness, is_new): (Strictness, bool),
+) -> Result<Schema, Fault> {
+    let format = Format::from_name(&content.kind).ok_or_else(|| {
+        Fault::new(
+            42201,
+            format!("Invalid schema type {}: use AVRO, PROTOBUF or JSON", content.kind),
+        )
+    })?;
+    let (chain, names, found) = Default::default();
+    let mut search = Search { state, with_deleted: !is_new, chain, names, found, bytes: 0 };
+    search.visit(subject, content)?;
+    Ok(Schema::parse(format, &content.text, &search.found, strictness)?)
+}
+
+pub(super) fn parse_stored(state: &State, version: &Version) -> Result<Schema, Fault> {
+    parse(state, &version.subject, &version.content, (Strictness::Lenient, false))
+}
+
+fn hash(text: &str) -> Hash {
+    Md5::digest(text).into()
+}
+
+fn prints(state: &State, version: &Version) -> Option<Prints> {
+    *version.prints.get_or_init(|| {
+        let schema = parse_stored(state, version).ok()?;
+        let canonical = hash(schema.canonical());
+        let resolved =
+            match schema.format() == Format::Avro && !version.content.references.is_empty() {
+                true => hash(&schema.formatted("resolved")),
+                false => canonical,
+            };
+        Some(Prints { canonical, normalized: hash(&schema.normalized()), resolved })
+    })
+}
+
+/// The treatment of a schema that a request has sent.
+#[derive(Clone, Copy)]
+pub(super) struct Terms {
+    pub(super) strictness: Strictness,
+    /// Whether it may become a version, and is not only looked up.
+    pub(super) is_new: bool,
+    pub(super) normalizes: bool,
+}
+
+/// A schema that a request has sent, in the form in which it would be stored.
+pub(super) struct Draft {
+    pub(super) content: Content,
+    pub(super) schema: Schema,
+}
+
+impl Draft {
+    pub(super) fn new(
+        state: &State,
+        subject: &str,
+        mut content: Content,
+        terms: Terms,
+    ) -> Result<Self, Fault> {
+        if content.text.trim().is_empty() {
+            return Err(Fault::new(42201, "Empty schema"));
+        }
+        let bytes = content.text.len();
+        if bytes >= TEXT_BYTES_MAX {
+            let why = format!("it has {bytes} bytes, and must have fewer than {TEXT_BYTES_MAX}");
+            return Err(Fault::too_large(why));
+        }
+        let schema = parse(state, subject, &content, (terms.strictness, terms.is_new))?;
+        for reference in &mut content.references {
+            let meant = state.version(&reference.subject_from(subject), reference.version, true);
+            reference.version = meant.map_or(reference.version, |version| version.number);
+        }
+        if terms.normalizes {
+            content.text = schema.normalized();
+            content.references.sort();
+            content.references.dedup();
+        } else {
+            content.text = schema.canonical().to_owned();
+        }
+        Ok(Self { content, schema })
+    }
+
+    /// The first of `versions` that is this schema. Stored schemas are parsed only if none has the very same text.
+    pub(super) fn find<'a>(
+        &self,
+        state: &State,
+        versions: &[&'a Arc<Version>],
+    ) -> Option<&'a Arc<Version>> {
+        let sent = &self.content;
+        let alike = || versions.iter().copied().filter(|version| self.has_contract_of(version));
+        let has_references = |version: &Version| version.content.references == sent.references;
+        let same = alike().find(|one| one.content.text == sent.text && has_references(one));
+        let text = hash(&sent.text);
+        same.or_else(|| {
+            alike().find(|version| match has_references(version) {
+                true => prints(state, version).is_some_and(|it| it.canonical == text),
+                false if sent.references.is_empty() && self.schema.format() == Format::Avro => {
+                    prints(state, version).is_some_and(|it| it.resolved == text)
+                }
+                false => false,
+            })
+        })
+    }
+
+    /// The first of `versions` that differs from this schema only in its spelling, such as the order of keys.
+    pub(super) fn find_normalized<'a>(
+        &self,
+        state: &State,
+        versions: &[&'a Arc<Version>],
+    ) -> Option<&'a Arc<Version>> {
+        let text = hash(&self.schema.normalized());
+        let references: BTreeSet<_> = self.content.references.iter().collect();
+        versions.iter().copied().find(|version| {
+            self.has_contract_of(version)
+                && version.content.references.iter().collect::<BTreeSet<_>>() == references
+                && prints(state, version).is_some_and(|prints| prints.normalized == text)
+        })
+    }
+
+    /// Whether type, rules and metadata agree. One side may lack the property with the number of the version.
+    fn has_contract_of(&self, version: &Version) -> bool {
+        let (sent, stored) = (&self.content, &*version.content);
+        let unnumbered = |content: &Content| {
+            let mut metadata = content.metadata.clone().unwrap_or_default();
+            metadata.properties.remove(VERSION_PROPERTY);
+            metadata
+        };
+        sent.kind == stored.kind
+            && sent.rules == stored.rules
+            && match (sent.property(VERSION_PROPERTY), stored.property(VERSION_PROPERTY)) {
+                (Some(number), None) if number.parse() != Ok(version.number) => false,
+                (Some(_), None) | (None, Some(_)) => unnumbered(sent) == unnumbered(stored),
+                _ => sent.metadata == stored.metadata,
+            }
+    }
+}
