@@ -21,6 +21,8 @@ const DEV: Program =
 
 /// The port of the console, unless it is taken.
 const CONSOLE_PORT: u16 = 8080;
+/// The port of the schema registry, unless it is taken.
+pub(super) const REGISTRY_PORT: u16 = 8081;
 /// The file in the data directory with the console's port of the last start.
 const CONSOLE_PORT_FILE: &str = "console.port";
 /// The line behind Ctrl-C. With thousands of partitions the end takes seconds.
@@ -117,6 +119,7 @@ fn prepare(options: &Options) -> Result<(Config, Option<PathBuf>), Error> {
             usual_port(options.port, status::DEFAULT_PORT)
         ),
         format!("console.listener=127.0.0.1:{}", console_port(options.port, &options.dir)),
+        format!("schema.registry.listener=127.0.0.1:{}", usual_port(options.port, REGISTRY_PORT)),
     ];
     let (mut users, mut client, mut secured) = (Vec::new(), None, Vec::new());
     if options.secure {
@@ -138,13 +141,18 @@ fn prepare(options: &Options) -> Result<(Config, Option<PathBuf>), Error> {
         sources.overrides.push("console.listener=".to_owned());
         config = sources.load()?;
     }
+    if node::check_logins(&config).is_err() {
+        // Nobody could log in to a schema registry here.
+        sources.overrides.push("schema.registry.listener=".to_owned());
+        config = sources.load()?;
+    }
     let formatted = node::format::format_with_users(&config, None, users, Clock::System.now());
     formatted.map_err(|failure| Error::Config(failure.to_string()))?;
     Ok((config, client))
 }
 
-/// The port for `vltava status` or the console of a node on `port`: the `usual` one if that is free, else any.
-fn usual_port(port: u16, usual: u16) -> u16 {
+/// The port for `vltava status`, the console or the registry of a node on `port`: `usual` if it is free, else any.
+pub(super) fn usual_port(port: u16, usual: u16) -> u16 {
     // Only one node has the usual ports, so that no two can ask for the same ones here.
     if port == 9092 && is_free(usual) { usual } else { 0 }
 }
@@ -183,6 +191,7 @@ fn welcome(running: &node::Running, options: &Options, client: Option<&Path>) {
     let status = running.metrics_address().map(|address| address.to_string()).unwrap_or_default();
     let dir = options.dir.display();
     let console = running.console_url().unwrap_or("off");
+    let registry = running.registry_url().unwrap_or("off");
     if options.port != 0 {
         remember_console(console, &options.dir);
     }
@@ -191,7 +200,7 @@ fn welcome(running: &node::Running, options: &Options, client: Option<&Path>) {
         complain(STOPPING);
     });
     say(&format!(
-        "vltava is running: {address}\nconsole: {console}\ndata directory: {dir}\nstop it with Ctrl-C\n\n"
+        "vltava is running: {address}\nconsole: {console}\nschema registry: {registry}\ndata directory: {dir}\nstop it with Ctrl-C\n\n"
     ));
     if let Some(client) = client {
         let settings = std::fs::read_to_string(client).unwrap_or_default();

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 use super::{complain, dev, say, tool};
 use crate::client::{self, Cluster};
 use crate::clock::Clock;
-use crate::config::{Config, Sources};
+use crate::config::Sources;
 use crate::console::gate;
 use crate::error::Error;
 use crate::node::format::format_if_new;
@@ -55,6 +55,8 @@ struct Member {
     address: String,
     /// The address of its console, if it has one whose port is known.
     console: Option<String>,
+    /// The same for its schema registry.
+    registry: Option<String>,
     process: Option<Child>,
     logs_here: bool,
 }
@@ -91,25 +93,27 @@ fn ports(port: u16, nodes: u16) -> Result<(Vec<u16>, Vec<u16>), Error> {
     Ok((all, controllers))
 }
 
-/// The port of the first node's console. It must be known before that node has bound it.
-fn console_port(port: u16, home: &Path) -> Result<u16, Error> {
-    match dev::console_port(port, home) {
+/// The port of the first node's console or registry, also for 0. It must be known before that node has bound it.
+fn known_port(port: u16) -> Result<u16, Error> {
+    match port {
         0 => Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?.port()),
         usual => Ok(usual),
     }
 }
 
-/// Whether an override names a port of the console or the metrics. Only one node can have it.
+/// Whether an override names a port of the console, the registry or the metrics. Only one node can have it.
 fn is_for_first_node(setting: &str) -> bool {
     let Some((name, value)) = setting.split_once('=') else { return false };
     let port = value.trim().rsplit(':').next().unwrap_or_default();
-    matches!(name.trim(), "console.listener" | "metrics.prometheus.listener")
-        && !matches!(port, "" | "0")
+    matches!(
+        name.trim(),
+        "console.listener" | "metrics.prometheus.listener" | "schema.registry.listener"
+    ) && !matches!(port, "" | "0")
 }
 
-fn console_url(config: &Config) -> Option<String> {
-    let (host, port) = config.console_listener().filter(|(_, port)| *port != 0)?;
-    let is_secure = config.get("console.security.protocol").is_some_and(|name| name == "SSL");
+fn url(listener: Option<(&str, u16)>, protocol: &str) -> Option<String> {
+    let (host, port) = listener.filter(|(_, port)| *port != 0)?;
+    let is_secure = protocol == "SSL";
     let host = if matches!(host, "" | "0.0.0.0") { "127.0.0.1" } else { host };
     Some(format!("http{}://{}", if is_secure { "s" } else { "" }, host_port(host, port)))
 }
@@ -134,7 +138,8 @@ fn prepare(plan: &Plan) -> Result<Vec<Member>, Error> {
     let (brokers, controllers) = ports(plan.port, plan.nodes)?;
     let voters = (1..=plan.nodes.min(CONTROLLERS_MAX)).zip(&controllers);
     let voters: Vec<_> = voters.map(|(id, port)| format!("{id}@127.0.0.1:{port}")).collect();
-    let console = console_port(plan.port, &home)?;
+    let console = known_port(dev::console_port(plan.port, &home))?;
+    let registry = known_port(dev::usual_port(plan.port, dev::REGISTRY_PORT))?;
     let mut members = Vec::new();
     let mut cluster_id: Option<String> = None;
     for ((id, broker), controller) in (1..).zip(&brokers).zip(&controllers) {
@@ -147,11 +152,12 @@ fn prepare(plan: &Plan) -> Result<Vec<Member>, Error> {
         settings.push(format!("log.dirs={}", dir.join("data").display()));
         if id == 1 {
             settings.push(format!("console.listener=127.0.0.1:{console}"));
+            settings.push(format!("schema.registry.listener=127.0.0.1:{registry}"));
         }
         settings.extend(
             plan.overrides.iter().filter(|one| id == 1 || !is_for_first_node(one)).cloned(),
         );
-        let text = format!("# Written by vltava dev at each start.\n{}\n", settings.join("\n"));
+        let mut text = format!("# Written by vltava dev at each start.\n{}\n", settings.join("\n"));
         std::fs::write(&file, &text)?;
         let sources = Sources {
             file: Some(file.as_path()),
@@ -161,14 +167,28 @@ fn prepare(plan: &Plan) -> Result<Vec<Member>, Error> {
         let mut config = sources.load()?;
         if id == 1 && gate::listener(&config).is_err() {
             // No password lets anybody in here, so there can be no console.
-            std::fs::write(&file, text + "console.listener=\n")?;
-            config = sources.load()?;
+            text.push_str("console.listener=\n");
         }
+        if id == 1 && crate::node::check_logins(&config).is_err() {
+            text.push_str("schema.registry.listener=\n");
+        }
+        std::fs::write(&file, &text)?;
+        config = sources.load()?;
         let formatted = format_if_new(&config, cluster_id.as_deref(), Clock::System.now());
         cluster_id = Some(formatted.map_err(|failure| Error::Config(failure.to_string()))?);
         let address = format!("127.0.0.1:{broker}");
-        let console = console_url(&config);
-        members.push(Member { id, dir, address, console, process: None, logs_here: plan.log });
+        let console = url(config.console_listener(), config.console_security_protocol());
+        let registry =
+            url(config.schema_registry_listener(), config.schema_registry_security_protocol());
+        members.push(Member {
+            id,
+            dir,
+            address,
+            console,
+            registry,
+            process: None,
+            logs_here: plan.log,
+        });
     }
     Ok(members)
 }
@@ -283,10 +303,12 @@ fn welcome(members: &[Member], plan: &Plan) -> String {
     let at = format!("--bootstrap-server {all}");
     let console = members.iter().find_map(|member| member.console.as_deref());
     let console = console.map(|url| format!("console: {url}\n")).unwrap_or_default();
+    let registry = members.iter().find_map(|member| member.registry.as_deref());
+    let registry = registry.map(|url| format!("schema registry: {url}\n")).unwrap_or_default();
     format!(
         "\
 vltava is running: {all}
-{console}{nodes}data and logs: {}
+{console}{registry}{nodes}data and logs: {}
 {COMMANDS}
 connect any Kafka client, or copy these to another terminal:
   {program} cluster status {at}
@@ -475,6 +497,7 @@ mod tests {
             dir: folder.path().to_owned(),
             address: "h:1".to_owned(),
             console: None,
+            registry: None,
             process: None,
             logs_here: false,
         };

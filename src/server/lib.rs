@@ -16,7 +16,7 @@ use vltava_runtime::{blocking, config, host_name, metrics, supervision};
 use vltava_storage::{encryption, log};
 #[cfg(test)]
 use vltava_testing as testing;
-use vltava_web::console;
+use vltava_web::{console, gateway};
 
 // Starts and stops a node: its supervision tree, roles, and directories.
 pub mod node;

@@ -26,6 +26,7 @@ use crate::wire::api_key::ApiKey;
 use crate::wire::exchange::{self, LENGTH_BYTES};
 use crate::wire::message::{Message, Request};
 use crate::wire::messages::api_versions::{ApiVersionsRequest, ApiVersionsResponse};
+use crate::wire::messages::envelope::EnvelopeRequest;
 
 /// The longest response: a gigabyte, far above the size that any setting makes a broker send.
 pub(crate) const FRAME_BYTES_MAX: usize = 1 << 30;
@@ -49,6 +50,9 @@ pub struct Settings {
     pub route: Route,
     /// The counters of requests and responses, if they are counted.
     pub traffic: Option<Arc<Traffic>>,
+    /// The first request of a broker that connects for one of its own clients. From then on the connection has that
+    /// client's rights.
+    pub acts_for: Option<Arc<EnvelopeRequest>>,
 }
 
 impl Default for Settings {
@@ -62,6 +66,7 @@ impl Default for Settings {
             buffers: Buffers::default(),
             route: Route::default(),
             traffic: None,
+            acts_for: None,
         }
     }
 }
@@ -167,6 +172,9 @@ impl Connection {
             used_up_at,
         };
         connection.versions = connection.ask_versions().await?;
+        if let Some(envelope) = &connection.settings.acts_for {
+            ClientError::check(connection.send(&**envelope, 0).await?.error_code, None)?;
+        }
         attempt.answered();
         Ok(connection)
     }

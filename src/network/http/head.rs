@@ -39,6 +39,15 @@ impl Head {
         self.headers(name).next()
     }
 
+    /// The path with the query, as they were sent.
+    pub fn target(&self) -> String {
+        if self.query.is_empty() {
+            self.path.clone()
+        } else {
+            format!("{}?{}", self.path, self.query)
+        }
+    }
+
     /// The value of a parameter of the query, as it was sent.
     pub fn parameter(&self, name: &str) -> Option<&str> {
         self.query.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))

@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use super::authentication::Authentication;
 use super::fetch_session::FetchSessions;
 use super::producer_ids::ProducerIds;
+use super::schemas::Store;
 use super::share_session::ShareSessions;
 use super::throttle::Meter;
 use super::verification::PartitionOfTransaction;
@@ -86,6 +87,8 @@ pub struct Session {
     pub alive: Arc<()>,
     /// Set when an enveloped request has reached a node without the active controller.
     pub misdirected: Option<Arc<AtomicBool>>,
+    /// The session of the further requests, once a broker has said that they are those of one of its clients.
+    pub successor: OnceLock<Arc<Self>>,
 }
 
 /// Longer client ids are not kept between requests, in bytes.
@@ -304,6 +307,8 @@ pub struct Context {
     pub leader_quota: ReplicationQuota,
     /// Receives the metrics that clients push, if that is enabled.
     pub telemetry: Option<Arc<Telemetry>>,
+    /// This broker's copy of the schema registry.
+    pub schemas: Store,
 }
 
 impl Context {

@@ -67,6 +67,7 @@ mod permissions;
 pub(crate) mod producer_ids;
 mod quorum;
 mod rope;
+pub mod schemas;
 mod share_access;
 pub(crate) mod share_end;
 pub(crate) mod share_session;
@@ -162,6 +163,7 @@ pub fn dispatch(
     };
     let (api_key, version) = (i16::from_be_bytes([k0, k1]), i16::from_be_bytes([v0, v1]));
     let row = ApiKey::from_code(api_key).and_then(|key| table::find(key, session.kind));
+    let row = row.or_else(|| schemas::envelope::row(context, session, api_key));
     let Some(row) = row else { return Err(Refusal::Unsupported { api_key, version }) };
     if !session.authentication.admits(row.key, began) {
         return Err(Refusal::Nonsense(

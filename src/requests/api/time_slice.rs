@@ -34,6 +34,11 @@ impl TimeSlice {
         }
     }
 
+    /// Ends the slice now: a piece waits for something else, and the later ones must not overtake it.
+    pub(super) const fn cut(&mut self) {
+        self.is_over = true;
+    }
+
     /// Whether any piece had to wait.
     pub(super) const fn is_over(&self) -> bool {
         self.is_over

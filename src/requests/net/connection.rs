@@ -385,6 +385,9 @@ impl Connection {
             frame = self.share.hand_over(frame);
             bytes = 0;
         }
+        if let Some(successor) = self.session.successor.get().cloned() {
+            self.session = successor;
+        }
         self.session.is_long.store(false, Ordering::Relaxed);
         let mut answer = api::dispatch(&self.context, &self.session, frame, moment.now())
             .map_err(Closed::Refused)?;

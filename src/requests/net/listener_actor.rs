@@ -253,6 +253,7 @@ async fn serve(
         is_long: AtomicBool::new(false),
         alive: Arc::default(),
         misdirected: None,
+        successor: OnceLock::new(),
     });
     let settings =
         ConnectionSettings { request_bytes_max: spec.request_bytes_max, idle_max: spec.idle_max };

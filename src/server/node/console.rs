@@ -66,6 +66,7 @@ impl Console {
             id: parts.config.node_id(),
             status: parts.status.clone(),
             clock: parts.clock.clone(),
+            registry: Some(parts.registry()),
         };
         let spec = ConsoleSpec {
             socket: self.socket.clone(),

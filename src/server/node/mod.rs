@@ -28,6 +28,7 @@ mod console;
 mod directories;
 pub mod embedded;
 pub mod format;
+mod gateway;
 mod gauges;
 mod health;
 mod io_threads;
@@ -56,6 +57,7 @@ use crate::config::Config;
 use crate::controller::handle::retire;
 use crate::error::Error;
 use crate::supervision::{End, Stop, Supervisor};
+pub use gateway::check_logins;
 use notify::Notifier;
 pub use parts::Environment;
 use parts::NodeParts;
@@ -77,6 +79,7 @@ pub struct Running {
     addresses: Vec<(String, std::net::SocketAddr)>,
     metrics_address: Option<std::net::SocketAddr>,
     console_url: Option<String>,
+    registry_url: Option<String>,
 }
 
 impl Running {
@@ -93,6 +96,11 @@ impl Running {
     /// The address of the console for a browser on this machine, if there is one.
     pub fn console_url(&self) -> Option<&str> {
         self.console_url.as_deref()
+    }
+
+    /// The address of the schema registry for a client on this machine, if there is one.
+    pub fn registry_url(&self) -> Option<&str> {
+        self.registry_url.as_deref()
     }
 
     /// The address of the endpoint for monitoring, if there is one.
@@ -141,9 +149,13 @@ async fn live(
         addresses: parts.addresses(),
         metrics_address: parts.metrics_address(),
         console_url: parts.console_url(),
+        registry_url: parts.gateway.as_ref().and_then(gateway::Gateway::url),
     };
     tokio::select! {
         () = parts.serving() => {
+            if let Some(url) = &running.registry_url {
+                tracing::info!(url, "schema registry");
+            }
             tracing::info!(addresses = ?running.addresses, "serving");
             notifier.serving(&running.addresses);
             ready(&running);

@@ -18,10 +18,12 @@ use super::connection_bounds::connection_bounds;
 use super::connections::Routes;
 use super::console::Console;
 use super::format::misread;
+use super::gateway::Gateway;
 use super::listeners_actor::Listeners;
 use super::{connections, io_threads, share_state, wiring};
 use crate::api::authorize;
 use crate::api::context::{Context, ListenerKind};
+use crate::api::schemas::Store;
 use crate::audit::Audit;
 use crate::audit::actor::{AuditSpec, AuditWriter};
 use crate::broker::assignments_actor::Assignments;
@@ -138,6 +140,7 @@ pub(super) struct NodeParts {
     /// The socket of `metrics.prometheus.listener`.
     metrics_socket: Option<Arc<std::net::TcpListener>>,
     console: Option<Console>,
+    pub(super) gateway: Option<Gateway>,
     pub(super) limits: Arc<ConnectionLimits>,
     /// The states of all actors.
     pub(super) status: StatusTree,
@@ -155,6 +158,7 @@ impl NodeParts {
         let (bound, metrics_socket) = (bind(&config, &transport)?, bind_metrics(&config)?);
         let bound = Arc::new(Mutex::new(bound));
         let console = Console::prepare(&config, &bound)?;
+        let gateway = Gateway::prepare(&config)?;
         let (arbiters, threads) = io_threads::threads_of(&config, threads);
         let controller = Handle::default();
         let context = context(&config, (&cluster_id, &logs), &controller, (&clock, &routes));
@@ -196,6 +200,7 @@ impl NodeParts {
             quorum_traffic: Arc::default(),
             metrics_socket,
             console,
+            gateway,
             _arbiters: Mutex::new(arbiters),
         })
     }
@@ -480,6 +485,7 @@ fn context(
             quotas: Quotas::new(wiring::quota_settings(config)),
             leader_quota: Default::default(),
             telemetry: wiring::telemetry(config),
+            schemas: Store::new(routes.brokers.clone()),
             config: current,
             image,
             quorum,

@@ -89,6 +89,20 @@ fn children(shape: &Shape<'_>) -> Vec<Entry> {
     if config.is_broker() && !config.audit_log_topic().is_empty() {
         all.push(actor("audit", "audit: decisions to a topic", NodeParts::audit_child));
     }
+    if config.is_broker() {
+        all.push(actor(
+            "schemas",
+            "api: the state of the schema registry",
+            NodeParts::schemas_child,
+        ));
+    }
+    if config.is_broker() && config.schema_registry_listener().is_some() {
+        all.push(actor(
+            "gateway",
+            "gateway: the schema registry over HTTP",
+            NodeParts::gateway_child,
+        ));
+    }
     if config.metrics_listener().is_some() {
         all.push(actor("metrics", "net: metrics, status and health", NodeParts::metrics_child));
     }

@@ -199,7 +199,12 @@ mod tests {
             tls: None,
             gate: Arc::new(gate),
             host_names: Vec::new(),
-            node: Node { id: 1, status: StatusTree::new("node", clock.clone()), clock },
+            node: Node {
+                id: 1,
+                status: StatusTree::new("node", clock.clone()),
+                clock,
+                registry: None,
+            },
         }
     }
 

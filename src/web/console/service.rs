@@ -15,6 +15,7 @@ use super::guard;
 use super::reply::Reply;
 use super::sessions::{Session, Sessions};
 use super::{files, routes};
+use crate::api::schemas::Registry;
 use crate::clock::Clock;
 use crate::http::Head;
 use crate::supervision::StatusTree;
@@ -34,6 +35,8 @@ pub struct Node {
     pub status: StatusTree,
     /// The time.
     pub clock: Clock,
+    /// The schema registry; none only in tests.
+    pub registry: Option<Registry>,
 }
 
 /// See the module.
@@ -193,7 +196,8 @@ pub(super) mod tests {
         let listener = gate::listener(&config).expect("there is one");
         let gate = Gate::new(&config, listener, "127.0.0.1:1".to_owned()).expect("it is usable");
         let clock = Clock::manual(0);
-        let node = Node { id: 1, status: StatusTree::new("node", clock.clone()), clock };
+        let node =
+            Node { id: 1, status: StatusTree::new("node", clock.clone()), clock, registry: None };
         Service::new(Arc::new(gate), node, Vec::new(), (8080, false))
     }
 

@@ -8,6 +8,7 @@ use crate::api::config_changes;
 use crate::api::context::Call;
 use crate::api::forward;
 use crate::api::permissions;
+use crate::api::schemas::topic::check_policy;
 use crate::config::Config;
 use crate::config::dynamic::Settings;
 use crate::error::ApiError;
@@ -30,7 +31,12 @@ pub(crate) async fn handle(call: Call, request: AlterConfigsRequest) -> AlterCon
     let judged = config_changes::judge_all(&call, ROWS, resources, id, None, |resource| {
         judge(&config, resource, judges_brokers)
     });
-    let judged = judged.into_iter().map(|judgement| judgement.map(|()| None)).collect();
+    let protect = |(resource, judgement): (&AlterConfigsResource, Result<(), ApiError>)| {
+        let policy = resource.configs.iter().find(|change| change.name == "cleanup.policy");
+        let policy = policy.and_then(|change| change.value.as_deref());
+        judgement.and_then(|()| check_policy(&call.context, id(resource), policy)).map(|()| None)
+    };
+    let judged = resources.iter().zip(judged).map(protect).collect();
     let ask = async |resources| {
         let passed_on = AlterConfigsRequest { resources, ..request.clone() };
         Ok(forward::ask(&call, passed_on, None).await?.responses)

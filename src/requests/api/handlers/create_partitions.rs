@@ -8,6 +8,7 @@ use std::collections::HashMap;
 use crate::api::context::Call;
 use crate::api::forward;
 use crate::api::permissions;
+use crate::api::schemas;
 use crate::error::ErrorCode;
 use crate::wire::messages::create_partitions::{
     CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopic,
@@ -23,7 +24,16 @@ pub(crate) async fn handle(
     request: CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {
     let mut request = request;
-    let denied = take_denied(&call, &mut request);
+    let mut denied = take_denied(&call, &mut request);
+    if let Some((protected, error)) = schemas::topic::protected(&call.context) {
+        let taken = request.topics.extract_if(.., |topic| *topic.name == *protected.name);
+        denied.extend(taken.map(|topic| CreatePartitionsTopicResult {
+            name: topic.name,
+            error_code: error.code.code(),
+            error_message: error.message.clone(),
+            ..Default::default()
+        }));
+    }
     if request.topics.is_empty() && !denied.is_empty() {
         return CreatePartitionsResponse { results: denied, ..Default::default() };
     }

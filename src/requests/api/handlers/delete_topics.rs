@@ -3,13 +3,14 @@
 //! A topic is deleted when its record is committed. Each broker deletes its files when it has read that record. Errors
 //! of a topic: UNKNOWN_TOPIC_OR_PARTITION, UNKNOWN_TOPIC_ID, TOPIC_DELETION_DISABLED (`delete.topic.enable`),
 //! INVALID_REQUEST (named twice, or by name and id). An error for a topic that the caller may not see has the id and
-//! not the name.
+//! not the name. POLICY_VIOLATION for the topic of the schema registry.
 
 use std::collections::BTreeMap;
 
 use crate::api::context::Call;
 use crate::api::forward;
 use crate::api::permissions;
+use crate::api::schemas::topic;
 use crate::error::ErrorCode;
 use crate::metadata::Image;
 use crate::types::Uuid;
@@ -31,6 +32,7 @@ pub(crate) async fn handle(call: Call, request: DeleteTopicsRequest) -> DeleteTo
             return DeleteTopicsResponse { responses: denied, ..Default::default() };
         }
     }
+    denied.extend(take_protected(&call, &mut request));
     let timeout_ms = Some(request.timeout_ms);
     let mutations = call.mutations(STRICT_SINCE);
     let asked = forward::ask_bounded(&call, request.clone(), timeout_ms, mutations.clone()).await;
@@ -38,6 +40,20 @@ pub(crate) async fn handle(call: Call, request: DeleteTopicsRequest) -> DeleteTo
     call.charge_mutations(mutations.as_deref(), &mut response.throttle_time_ms);
     response.responses.extend(denied);
     response
+}
+
+/// Removes the topic of the schema registry, and returns its error.
+fn take_protected(call: &Call, request: &mut DeleteTopicsRequest) -> Option<DeletableTopicResult> {
+    let (schemas, error) = topic::protected(&call.context)?;
+    let count = |request: &DeleteTopicsRequest| request.topic_names.len() + request.topics.len();
+    let before = count(request);
+    request.topic_names.retain(|name| **name != *schemas.name);
+    request
+        .topics
+        .retain(|one| one.topic_id != schemas.id && one.name.as_deref() != Some(&*schemas.name));
+    let denial = denial(Some(schemas.name.to_string()), schemas.id, error.code);
+    (count(request) < before)
+        .then_some(DeletableTopicResult { error_message: error.message, ..denial })
 }
 
 /// Removes the topics that the caller may not delete, and returns their errors. Invalid entries stay, and are refused

@@ -70,7 +70,10 @@ fn open(call: &Call, request: EnvelopeRequest) -> Result<(Pending, Arc<Session>)
 }
 
 /// The client's session on the broker.
-fn session(call: &Call, request: &EnvelopeRequest) -> Result<Session, ErrorCode> {
+pub(in crate::api) fn session(
+    call: &Call,
+    request: &EnvelopeRequest,
+) -> Result<Session, ErrorCode> {
     let ip = address(&request.client_host_address).ok_or(ErrorCode::InvalidRequest)?;
     let principal = request.request_principal.clone().unwrap_or_default();
     let (principal, _) = DefaultPrincipalData::decode_versioned(principal)
@@ -95,6 +98,7 @@ fn session(call: &Call, request: &EnvelopeRequest) -> Result<Session, ErrorCode>
         is_long: Default::default(),
         alive: Arc::default(),
         misdirected: Some(Arc::default()),
+        successor: Default::default(),
     })
 }
 

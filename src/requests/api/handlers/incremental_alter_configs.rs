@@ -10,6 +10,7 @@ use crate::api::config_changes::{self, Change, invalid_request};
 use crate::api::context::Call;
 use crate::api::forward;
 use crate::api::permissions;
+use crate::api::schemas::topic::check_policy;
 use crate::config::Config;
 use crate::config::dynamic::Operation;
 use crate::error::ApiError;
@@ -43,6 +44,7 @@ pub(crate) async fn handle(
     let judge = |resource: &_| judge(&config, &image, resource, judges_brokers);
     let judged = config_changes::judge_all(&call, ROWS, resources, id, Some(loggers), judge);
     let answer_loggers = |(resource, judgement): (&_, Result<(), _>)| {
+        let judgement = judgement.and_then(|()| protect(&call, resource));
         judgement.map(|()| is_logger(resource).then(|| done(resource, request.validate_only)))
     };
     let judged = resources.iter().zip(judged).map(answer_loggers).collect();
@@ -56,6 +58,15 @@ pub(crate) async fn handle(
 
 fn id(resource: &AlterConfigsResource) -> (i8, &str) {
     (resource.resource_type, &resource.resource_name)
+}
+
+/// Keeps the topic of the schema registry compacted.
+fn protect(call: &Call, resource: &AlterConfigsResource) -> Result<(), ApiError> {
+    let mut changes = resource.configs.iter().filter(|change| change.name == "cleanup.policy");
+    changes.try_for_each(|change| {
+        let is_set = Operation::from_code(change.config_operation) == Some(Operation::Set);
+        check_policy(&call.context, id(resource), change.value.as_deref().filter(|_| is_set))
+    })
 }
 
 fn is_logger(resource: &AlterConfigsResource) -> bool {

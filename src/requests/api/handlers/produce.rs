@@ -20,6 +20,7 @@
 //! this node leads                            NOT_LEADER_OR_FOLLOWER, KAFKA_STORAGE_ERROR
 //! enough replicas are in sync (acks −1)      NOT_ENOUGH_REPLICAS
 //! the batch and its records                  CORRUPT_MESSAGE, INVALID_RECORD, INVALID_TIMESTAMP, MESSAGE_TOO_LARGE …
+//! their schema ids, if the topic asks        INVALID_RECORD; REQUEST_TIMED_OUT while the registry cannot be read
 //! the partition takes it now                 REQUEST_TIMED_OUT, NOT_LEADER_OR_FOLLOWER
 //! its producer's state, in the partition     OUT_OF_ORDER_SEQUENCE_NUMBER, INVALID_PRODUCER_EPOCH, INVALID_TXN_STATE …
 //! ```
@@ -41,6 +42,7 @@ use super::produce_answer::ProduceAnswer;
 use crate::api::answer::{Answer, Pending};
 use crate::api::context::{Call, Head};
 use crate::api::deadline;
+use crate::api::schemas::validation::{self, Lack, Supplier};
 use crate::api::table::decode;
 use crate::api::time_slice::TimeSlice;
 use crate::api::verification::{Supports, add_or_verify_with_retries, sends_message};
@@ -58,12 +60,13 @@ use crate::wire::messages::produce::{
     PartitionProduceResponse, ProduceRequest, ProduceResponse, TopicProduceData,
     TopicProduceResponse,
 };
-use crate::wire::records::{self, BatchHeader, Rejected};
+use crate::wire::records::{self, BatchHeader, Rejected, Validated};
 
 /// The state of one partition's part of the request.
 enum Started {
-    /// Not started yet, because the time slice was over. With the outcome of the topic's permission check.
-    Later(Box<(PartitionProduceData, Result<(), ErrorCode>)>),
+    /// Not started yet, because the time slice was over or it lacks something of the schema registry. With the outcome
+    /// of the topic's permission check.
+    Later(Box<(PartitionProduceData, Result<(), ErrorCode>, Option<Lack>)>),
     /// Passed to the partition, which replies when the batch is written.
     Sent { index: i32, replica: Arc<Replica>, answer: oneshot::Receiver<AppendResult> },
     /// Written.
@@ -121,6 +124,8 @@ struct Terms<'a> {
     transactional_id: Option<&'a Arc<str>>,
     /// An error that applies to all partitions.
     granted: Result<(), ErrorCode>,
+    /// Whether this broker has caught up with the schema registry since the request came.
+    has_latest_schemas: bool,
 }
 
 /// Starts a produce request.
@@ -135,7 +140,7 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     let deadline = Instant::now() + Duration::from_millis(timeout_ms);
     let id: Option<Arc<str>> = request.transactional_id.as_deref().map(Into::into);
     let granted = check_transaction(&call, id.as_deref(), &request);
-    let terms = Terms { acks, transactional_id: id.as_ref(), granted };
+    let terms = Terms { acks, transactional_id: id.as_ref(), granted, has_latest_schemas: false };
     // All partitions get their batch before any reply is awaited. So they write at the same time, and the batches of
     // the next request come behind these in every inbox.
     let (mut topics, mut slice) = (SmallVec::new(), TimeSlice::default());
@@ -219,13 +224,16 @@ fn start_topic(
     if named && !call.may_all(&permissions::PRODUCE, name, topic.partition_data.len()) {
         terms.granted = terms.granted.and(Err(permissions::PRODUCE.error));
     }
-    let mut partitions = SmallVec::new();
+    let mut partitions: SmallVec<[Started; 1]> = SmallVec::new();
     for data in topic.partition_data.iter_mut() {
         partitions.push(if slice.ends() {
-            Started::Later(Box::new((std::mem::take(data), terms.granted)))
+            Started::Later(Box::new((std::mem::take(data), terms.granted, None)))
         } else {
             start_partition(call, name, topic_id, terms, data)
         });
+        if matches!(partitions.last(), Some(Started::Later(_))) {
+            slice.cut();
+        }
     }
     StartedTopic { name: std::mem::take(&mut topic.name), topic_id, partitions }
 }
@@ -237,7 +245,7 @@ async fn start_late(
     transactional_id: Option<&Arc<str>>,
     topics: &mut [StartedTopic],
 ) {
-    let mut slice = TimeSlice::default();
+    let (mut slice, mut supplier) = (TimeSlice::default(), Supplier::default());
     for StartedTopic { name, topic_id, partitions } in topics.iter_mut() {
         let image = call.context.image.load_full();
         let name = if call.version >= 13 {
@@ -246,11 +254,14 @@ async fn start_late(
             name.as_str()
         };
         for started in partitions.iter_mut() {
-            let Started::Later(later) = started else { continue };
-            let (data, granted) = &mut **later;
-            let terms = Terms { acks, transactional_id, granted: *granted };
-            *started = start_partition(call, name, *topic_id, terms, data);
-            slice.pause_at_end().await;
+            while let Started::Later(later) = started {
+                let (data, granted, lack) = &mut **later;
+                let granted = granted.and(supplier.supply(&call.context, lack.take()).await);
+                let has_latest_schemas = supplier.has_caught_up();
+                let terms = Terms { acks, transactional_id, granted, has_latest_schemas };
+                *started = start_partition(call, name, *topic_id, terms, data);
+                slice.pause_at_end().await;
+            }
         }
     }
 }
@@ -262,9 +273,10 @@ fn start_partition(
     terms: Terms<'_>,
     data: &mut PartitionProduceData,
 ) -> Started {
-    let index = data.index;
-    match try_start(call, name, topic_id, terms, data) {
+    let (index, mut lack) = (data.index, None);
+    match try_start(call, name, topic_id, terms, data, &mut lack) {
         Ok((replica, answer)) => Started::Sent { index, replica, answer },
+        Err(_) if lack.is_some() => Started::Later(Box::new((std::mem::take(data), Ok(()), lack))),
         Err((replica, rejected)) => {
             Started::Refused(Box::new(rejection(index, replica.as_deref(), rejected)))
         }
@@ -291,9 +303,9 @@ fn try_start(
     topic_id: Uuid,
     terms: Terms<'_>,
     data: &mut PartitionProduceData,
+    lack: &mut Option<Lack>,
 ) -> Result<(Arc<Replica>, oneshot::Receiver<AppendResult>), Refused> {
     terms.granted.map_err(|code| refused(None, code))?;
-    let records = data.records.take().unwrap_or_default();
     let unknown = if call.version >= 13 {
         ErrorCode::UnknownTopicId
     } else {
@@ -304,7 +316,8 @@ fn try_start(
         ErrorCode::UnknownTopicOrPartition if name.is_empty() => refused(None, unknown),
         code => refused(None, code),
     })?;
-    records::check_request(&records, call.version).map_err(|rejected| (None, rejected))?;
+    let records = data.records.as_deref().unwrap_or_default();
+    records::check_request(records, call.version).map_err(|rejected| (None, rejected))?;
     if !matches!(terms.acks, -1..=1) {
         return Err(refused(None, ErrorCode::InvalidRequiredAcks));
     }
@@ -315,18 +328,7 @@ fn try_start(
     if terms.acks == -1 && !replica.has_enough_in_sync() {
         return Err(refused(Some(&replica), ErrorCode::NotEnoughReplicas));
     }
-    // Decompresses and checks the records on this thread, so that the partition's actor only assigns offsets and
-    // writes.
-    let settings = replica.settings();
-    let options = settings.check_options(name, data.index, call.context.clock.now());
-    let bytes = records.len();
-    let checked = records::check(records, &options).map_err(|rejected| {
-        replica.traffic().records_refused(bytes, is_failure(rejected.code));
-        if let Some(fault) = rejected.fault {
-            call.context.metrics.topics.refused(fault);
-        }
-        (None, rejected)
-    })?;
+    let checked = check(call, &replica, terms, data, lack).map_err(|rejected| (None, rejected))?;
     let (bytes, count) = (checked.bytes.len(), checked.header.records_count);
     if checked.is_converted {
         replica.traffic().converted(count);
@@ -342,6 +344,37 @@ fn try_start(
     replica.append(append).map_err(|code| refused(Some(&replica), code))?;
     replica.traffic().records_in(bytes, count);
     Ok((replica, answer))
+}
+
+/// Decompresses and checks the records on this thread, so that the partition's actor only assigns offsets and writes.
+/// With a `lack` the refusal is not final, and `data` still has the records.
+fn check(
+    call: &Call,
+    replica: &Replica,
+    terms: Terms<'_>,
+    data: &mut PartitionProduceData,
+    lack: &mut Option<Lack>,
+) -> Result<Validated, Rejected> {
+    let (settings, records) = (replica.settings(), data.records.take().unwrap_or_default());
+    let options = settings.check_options(&replica.name.topic, data.index, call.context.clock.now());
+    let bytes = records.len();
+    let checked = match [settings.config.key_schemas, settings.config.value_schemas] {
+        [None, None] => records::check(records, &options),
+        wanted => {
+            let (store, is_final) = (&call.context.schemas, terms.has_latest_schemas);
+            let checked =
+                validation::check(store, records.clone(), &options, (wanted, is_final), lack);
+            data.records = lack.is_some().then_some(records);
+            checked
+        }
+    };
+    if let (Err(rejected), None) = (&checked, lack) {
+        replica.traffic().records_refused(bytes, is_failure(rejected.code));
+        if let Some(fault) = rejected.fault {
+            call.context.metrics.topics.refused(fault);
+        }
+    }
+    checked
 }
 
 /// How the partition asks the coordinator if the batch begins a transaction (KIP-890).

@@ -176,6 +176,7 @@ pub(super) fn session(kind: ListenerKind, principal: &str) -> Arc<Session> {
         is_long: Default::default(),
         alive: Arc::default(),
         misdirected: None,
+        successor: Default::default(),
     })
 }
 

@@ -47,6 +47,7 @@ const SECTIONS: &[(&str, &[&str])] = &[
     ]),
     ("The share coordinator", &["kafka_server_share_coordinator_"]),
     ("Share partitions", &["kafka_server_share"]),
+    ("The schema registry", &["kafka_schema_registry_", "vltava_schema_registry_"]),
     ("Controller, metadata and quorum", &[
         "kafka_broker", "kafka_controller_", "kafka_server_brokermetadata", "kafka_server_metadataloader_",
         "kafka_server_node_", "kafka_server_raft_", "kafka_server_snapshot", "kafka_topic_",
@@ -172,6 +173,7 @@ fn the_page_has_the_series_of_a_node() {
             ("ssl.keystore.type", "PEM"),
             ("ssl.keystore.location", &keys),
             ("client.telemetry.series.max", "1"),
+            ("schema.registry.listener", ":0"),
             ("share.coordinator.state.topic.replication.factor", "1"),
             ("share.coordinator.state.topic.min.isr", "1"),
             ("share.coordinator.state.topic.num.partitions", "1"),

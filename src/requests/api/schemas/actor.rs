@@ -1,0 +1,185 @@
+//! The actor of a broker's schema registry. It follows the topic, and takes each change to the writer: its own, or
+//! that of the leader.
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::fut::wrap_future;
+use actix::{Actor, ActorContext, AsyncContext, Handler};
+use tokio::sync::{Mutex, oneshot, watch};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use super::topic::{self, Place};
+use super::writer::{Failure, Writer, Written};
+use super::{Asked, CATCH_UP_MAX, JOBS_MAX, envelope, reader};
+use crate::api::context::Context;
+use crate::client::Pool;
+use crate::error::{ApiError, ErrorCode};
+use crate::supervision::{DeathWatch, Stop};
+use crate::transport::Admission;
+
+/// How long a change may take. This is longer than the controller needs to replace a leader that has died.
+const CHANGE_MAX: Duration = Duration::from_secs(15);
+/// The pause before a change is tried again.
+const RETRY_PAUSE: Duration = Duration::from_millis(25);
+/// How often the leader looks for records that another registry has deleted badly.
+const REPAIR_EVERY: Duration = Duration::from_secs(1);
+
+/// A change on its way.
+pub(super) struct Job {
+    pub(super) call: Arc<Asked>,
+    /// False if another broker has forwarded it already.
+    pub(super) may_forward: bool,
+    pub(super) reply: oneshot::Sender<Written>,
+}
+
+/// See the module.
+pub struct SchemasActor {
+    context: Arc<Context>,
+    admission: watch::Receiver<Admission>,
+    _watch: DeathWatch,
+}
+
+impl SchemasActor {
+    /// The actor of a broker. It waits until `admission` says that the broker serves, since old metadata may lack the
+    /// topic.
+    pub fn new(
+        context: Arc<Context>,
+        admission: watch::Receiver<Admission>,
+        watch: DeathWatch,
+    ) -> Self {
+        Self { context, admission, _watch: watch }
+    }
+}
+
+impl Actor for SchemasActor {
+    type Context = actix::Context<Self>;
+
+    fn started(&mut self, ctx: &mut Self::Context) {
+        ctx.spawn(wrap_future::<_, Self>(run(self.context.clone(), self.admission.clone())));
+    }
+}
+
+impl Handler<Stop> for SchemasActor {
+    type Result = ();
+
+    fn handle(&mut self, _: Stop, ctx: &mut Self::Context) {
+        ctx.stop();
+    }
+}
+
+async fn run(context: Arc<Context>, mut admission: watch::Receiver<Admission>) {
+    let (store, has_listener) =
+        (&context.schemas, context.config.load().schema_registry_listener().is_some());
+    if has_listener {
+        store.wish();
+    }
+    let reading = async {
+        let is_wanted = store.wishes.subscribe().wait_for(|wishes| *wishes > 0).await.is_ok();
+        if is_wanted && admission.wait_for(|now| *now == Admission::Serve).await.is_ok() {
+            tokio::join!(reader::follow(&context), reader::fulfil_wishes(&context));
+        }
+    };
+    let pool = topic::pool(&context);
+    let changes = Rc::new(Changes { context: context.clone(), writer: Mutex::default(), pool });
+    // Without a listener this broker may only validate, beside another registry that writes the topic.
+    let repairing = async {
+        if has_listener {
+            changes.repair().await;
+        }
+    };
+    tokio::join!(reading, repairing, changes.clone().take_jobs());
+}
+
+/// The parts that all changes share.
+struct Changes {
+    context: Arc<Context>,
+    writer: Mutex<Writer>,
+    pool: Pool,
+}
+
+impl Changes {
+    async fn take_jobs(self: Rc<Self>) {
+        let (mut queue, mut running) = (self.context.schemas.queue.lock().await, JoinSet::new());
+        while let Some(Job { call, may_forward, reply }) = queue.recv().await {
+            while running.try_join_next().is_some() {}
+            if running.len() >= JOBS_MAX {
+                running.join_next().await;
+            }
+            let changes = self.clone();
+            running.spawn_local(async move {
+                drop(reply.send(changes.change(&call, may_forward).await))
+            });
+        }
+    }
+
+    /// Tries a change until it has an answer, and waits until this broker shows it.
+    async fn change(&self, call: &Arc<Asked>, may_forward: bool) -> Written {
+        let (store, deadline) = (&self.context.schemas, Instant::now() + CHANGE_MAX);
+        // A second deletion of the latest version would delete another one.
+        let may_repeat = call.request.method != "DELETE";
+        let mut was_uncertain = false;
+        loop {
+            let late = || Err(Failure::uncertain(ErrorCode::RequestTimedOut));
+            let attempt = timeout_at(deadline, self.attempt(call, may_forward)).await;
+            let failure = match attempt.unwrap_or_else(|_| late()) {
+                Ok((answer, end)) => {
+                    let topic = Place::of(&self.context).map(|place| place.id.topic_id);
+                    // The change is committed, also if this broker is slow.
+                    let _ = timeout(CATCH_UP_MAX, store.reach(topic, end)).await;
+                    return Ok((answer, end));
+                }
+                Err(failure) => failure,
+            };
+            was_uncertain |= failure.is_uncertain;
+            let may_pass = failure.error.code.is_retriable() && (may_repeat || !was_uncertain);
+            if !may_forward || !may_pass || Instant::now() + 2 * RETRY_PAUSE >= deadline {
+                return Err(Failure { is_uncertain: was_uncertain, ..failure });
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    async fn attempt(&self, call: &Arc<Asked>, may_forward: bool) -> Written {
+        let (context, store) = (&self.context, &self.context.schemas);
+        if !store.is_ready() && !store.catch_up().await {
+            let why = "this broker cannot read the topic of the schemas";
+            return Err(ApiError::new(ErrorCode::LeaderNotAvailable, why).into());
+        }
+        if may_forward && Place::of(context).is_none() {
+            // Only a change that will be written creates the topic: a restored one must find the name free.
+            let (asked, node) = (call.clone(), context.clone());
+            let outcome = store.work(move || asked.decide(&node, &Default::default())).await;
+            if let Some(outcome) = outcome.filter(|outcome| outcome.records.is_empty()) {
+                return Ok((outcome.answer, 0));
+            }
+            topic::create(context).await?;
+        }
+        match Place::of(context) {
+            Some(place) if place.leader == context.node_id => {
+                self.writer.lock().await.write(context, place, call).await
+            }
+            Some(place) if may_forward => envelope::forward(context, &self.pool, place, call).await,
+            _ => Err(ErrorCode::NotLeaderOrFollower.into()),
+        }
+    }
+
+    /// Has the writer make its repairs also while nobody changes anything, for ever.
+    async fn repair(&self) {
+        let context = &self.context;
+        loop {
+            sleep(REPAIR_EVERY).await;
+            let is_due =
+                context.schemas.is_ready() && context.schemas.loaded().state.needs_repairs();
+            if let Some(place) =
+                Place::of(context).filter(|it| is_due && it.leader == context.node_id)
+            {
+                let repairing = async { self.writer.lock().await.prepare(context, place).await };
+                // After a failure it is tried again.
+                let _ = timeout(CHANGE_MAX, repairing).await;
+            }
+        }
+    }
+}

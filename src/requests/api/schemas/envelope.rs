@@ -1,0 +1,153 @@
+//! The two requests by which a broker acts for one of its HTTP clients at another broker.
+//!
+//! Both are an Envelope (58), which has a client's principal and address. Kafka serves it only on controllers. Here the
+//! listener between brokers also takes it, from a principal with `ClusterAction`, if its content begins with a number
+//! that is no API. So the brokers need no other address, login or certificate. ApiVersions does not list it, and a
+//! Kafka node closes the connection.
+//!
+//! ```text
+//! ff ff 00                                    all further requests of this connection are the client's
+//! ff ff 01, a line of JSON, the body          a change for the writer; the response has offset, status and body
+//! ```
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use bytes::{Buf, Bytes};
+
+use super::topic::Place;
+use super::writer::{Failure, Written};
+use super::{Asked, Caller};
+use crate::api::answer::Pending;
+use crate::api::context::{Call, Context, Session};
+use crate::api::table::{Row, decode};
+use crate::api::{Refusal, frame, handlers, permissions};
+use crate::client::{Connection, Pool};
+use crate::error::ErrorCode;
+use crate::registry::{Answer, Request};
+use crate::wire::api_key::ApiKey;
+use crate::wire::codec::Reader;
+use crate::wire::message::Message;
+use crate::wire::messages::envelope::{EnvelopeRequest, EnvelopeResponse};
+use crate::wire::stored::principal::DefaultPrincipalData;
+
+const ACT: &[u8] = b"\xff\xff\x00";
+const CHANGE: &[u8] = b"\xff\xff\x01";
+
+/// The row for a request that the table does not have for this listener, if it may be one of these.
+pub(in crate::api) fn row(
+    context: &Context,
+    session: &Session,
+    api_key: i16,
+) -> Option<&'static Row> {
+    static ROW: Row = Row { key: ApiKey::Envelope, serve };
+    let is_between_brokers =
+        || *session.listener == *context.config.load().inter_broker_listener_name();
+    (api_key == ApiKey::Envelope.code() && is_between_brokers()).then_some(&ROW)
+}
+
+fn enclose(caller: &Caller, content: Vec<u8>) -> EnvelopeRequest {
+    let principal = DefaultPrincipalData {
+        r#type: caller.principal.kind().to_owned(),
+        name: caller.principal.name().to_owned(),
+        token_authenticated: caller.principal.is_by_token(),
+        ..Default::default()
+    };
+    EnvelopeRequest {
+        request_data: content.into(),
+        // Without a principal the other broker refuses the request.
+        request_principal: principal.encode_versioned(0).ok(),
+        client_host_address: match caller.address.to_canonical() {
+            IpAddr::V4(ip) => Bytes::copy_from_slice(&ip.octets()),
+            IpAddr::V6(ip) => Bytes::copy_from_slice(&ip.octets()),
+        },
+        ..Default::default()
+    }
+}
+
+/// The request that gives a connection the identity of `caller`.
+pub(super) fn acting_for(caller: &Caller) -> EnvelopeRequest {
+    enclose(caller, ACT.to_vec())
+}
+
+/// Has the leader decide and write a change.
+pub(super) async fn forward(context: &Context, pool: &Pool, place: Place, call: &Asked) -> Written {
+    let Request { method, target, body, takes_new_fields } = &call.request;
+    let head = serde_json::json!([method, target, takes_new_fields]).to_string();
+    let envelope = enclose(&call.caller, [CHANGE, head.as_bytes(), b"\n", body].concat());
+    let asked =
+        place.ask(context, pool, async |leader: &Connection| leader.send(&envelope, 0).await);
+    let response = asked.await.map_err(|error| Failure {
+        is_uncertain: error.code != ErrorCode::LeaderNotAvailable,
+        error,
+    })?;
+    let code = ErrorCode::from_code(response.error_code).unwrap_or(ErrorCode::UnknownServerError);
+    match (code, response.response_data) {
+        (ErrorCode::None, Some(mut data)) if data.len() >= 10 => {
+            let (end, status) = (data.get_i64(), data.get_u16());
+            Ok((Answer { status, body: data.to_vec() }, end))
+        }
+        (ErrorCode::None | ErrorCode::RequestTimedOut, _) => {
+            Err(Failure::uncertain(ErrorCode::RequestTimedOut))
+        }
+        (code, _) => Err(code.into()),
+    }
+}
+
+fn serve(call: Call, reader: Reader) -> Result<Pending, Refusal> {
+    let envelope: EnvelopeRequest = decode(&call, reader)?;
+    let unknown =
+        || Refusal::Unsupported { api_key: ApiKey::Envelope.code(), version: call.version };
+    let request = match &envelope.request_data {
+        data if data == ACT => None,
+        data => Some(read_change(data).ok_or_else(unknown)?),
+    };
+    let granted = call.check_cluster(&permissions::ENVELOPE);
+    let session = granted.and_then(|()| handlers::envelope::session(&call, &envelope));
+    Ok(Box::pin(async move {
+        let answered = match (session, request) {
+            (Err(code), _) => Err(code),
+            (Ok(session), None) => {
+                let successor = Arc::new(Session { misdirected: None, ..session });
+                call.session
+                    .successor
+                    .set(successor)
+                    .map(|()| Bytes::new())
+                    .map_err(|_| ErrorCode::InvalidRequest)
+            }
+            (Ok(session), Some(request)) => {
+                let caller =
+                    Caller { principal: session.principal().clone(), address: session.peer.ip() };
+                write(&call.context, Asked { caller, request }).await
+            }
+        };
+        let response = match answered {
+            Ok(data) => EnvelopeResponse { response_data: Some(data), ..Default::default() },
+            Err(code) => EnvelopeResponse { error_code: code.code(), ..Default::default() },
+        };
+        frame::<EnvelopeRequest>(call.head(), &response)
+    }))
+}
+
+fn read_change(data: &[u8]) -> Option<Request> {
+    let data = data.strip_prefix(CHANGE)?;
+    let end = data.iter().position(|byte| *byte == b'\n')?;
+    let (method, target, takes_new_fields) = serde_json::from_slice(&data[..end]).ok()?;
+    Some(Request { method, target, body: data[end + 1..].to_vec(), takes_new_fields })
+}
+
+/// The response to a change. After `REQUEST_TIMED_OUT` it may be stored; after another error it is not.
+async fn write(context: &Context, call: Asked) -> Result<Bytes, ErrorCode> {
+    let written =
+        context.schemas.submit(Arc::new(call), false).ok_or(ErrorCode::NotLeaderOrFollower)?;
+    let (answer, end) = match written.await.map_err(|_| ErrorCode::RequestTimedOut)? {
+        Ok(written) => written,
+        Err(failure) if failure.is_uncertain => return Err(ErrorCode::RequestTimedOut),
+        Err(failure) if failure.error.code == ErrorCode::RequestTimedOut => {
+            return Err(ErrorCode::NotLeaderOrFollower);
+        }
+        Err(failure) if failure.error.code.is_retriable() => return Err(failure.error.code),
+        Err(failure) => (failure.answer(), 0),
+    };
+    Ok([&end.to_be_bytes()[..], &answer.status.to_be_bytes(), &answer.body].concat().into())
+}

@@ -1,0 +1,333 @@
+//! The schema registry in a broker: a copy of its state in memory, and the way of changes to its topic.
+//!
+//! ```text
+//! Registry::call ─► a read ──────────────────────────────────► state ◄─ reader ◄─ the topic, here or by Fetch
+//!                └► a change ─► actor ─► writer, if this broker leads the topic ─► append ─┘
+//!                                     └► envelope to the leader ─► its actor ─► its writer
+//! Produce ─► validation ─► state
+//! ```
+//!
+//! The module `registry` decides; this one has the waiting. Read this file, then [`actor`] with `reader` and `writer`.
+//! `envelope` is the way between brokers, `rights` maps subjects to ACLs, `topic` creates and guards the topic.
+//!
+//! # Invariants
+//!
+//! - The state has only committed records. Nothing is answered from it before it has reached the end of the topic once.
+//! - Only the leader of the topic writes, in its leader epoch, one change at a time, by a state that has all its log.
+//! - The broker that has answered a change shows it. Every broker catches up before it says that something is missing.
+//! - Schemas are parsed on the blocking pool, by at most [`WORKERS_MAX`] threads besides the writer.
+//! - A broker whose registry nobody uses reads nothing.
+
+pub mod actor;
+pub(super) mod envelope;
+mod reader;
+mod rights;
+pub(super) mod topic;
+pub(super) mod validation;
+mod writer;
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use tokio::sync::{Mutex, Notify, Semaphore, mpsc, oneshot, watch};
+use tokio::time::timeout;
+
+use super::context::Context;
+use crate::blocking::spawn_blocking;
+use crate::client::{Cluster, Route, Settings};
+use crate::metrics::Family;
+use crate::principal::Principal;
+use crate::registry::{self, Answer, Outcome, Request, Setup, State};
+use crate::types::{Offset, TopicId};
+use actor::Job;
+use rights::Acls;
+
+/// How many threads may parse and compare schemas for reads.
+pub const WORKERS_MAX: usize = 2;
+/// How many changes may wait for the actor, and how many more it works on.
+const JOBS_MAX: usize = 256;
+/// How long a request waits for this broker to catch up with the topic.
+const CATCH_UP_MAX: Duration = Duration::from_secs(4);
+/// How long the requests of a [`Registry::cluster`] are repeated.
+const CLUSTER_PATIENCE: Duration = Duration::from_secs(8);
+
+/// The sender of a request.
+#[derive(Clone, Debug)]
+pub struct Caller {
+    /// Its identity.
+    pub principal: Principal,
+    /// Its address, for ACLs.
+    pub address: IpAddr,
+}
+
+/// The state, with the place in the topic up to which it has the records.
+#[derive(Clone, Default)]
+struct Loaded {
+    /// None while there is no topic.
+    topic: Option<TopicId>,
+    next: Offset,
+    state: State,
+}
+
+/// The counts for the metrics.
+#[derive(Default)]
+struct Counts {
+    succeeded: AtomicU64,
+    failed: AtomicU64,
+    registered: AtomicU64,
+    deleted: AtomicU64,
+    unreadable: AtomicU64,
+    refused_batches: AtomicU64,
+}
+
+/// The part of the registry that outlives its actor.
+pub struct Store {
+    loaded: watch::Sender<Arc<Loaded>>,
+    /// Counts the wishes to catch up. All that wait share one question to the leader.
+    wishes: watch::Sender<u64>,
+    /// The last wish that is fulfilled.
+    fulfilled: watch::Sender<u64>,
+    /// Wakes the reader of a replica on this broker.
+    appended: Notify,
+    jobs: mpsc::Sender<Job>,
+    queue: Mutex<mpsc::Receiver<Job>>,
+    workers: Arc<Semaphore>,
+    /// The way to other brokers.
+    route: Route,
+    counts: Counts,
+}
+
+impl Store {
+    /// A store that has read nothing.
+    pub fn new(route: Route) -> Self {
+        let (jobs, queue) = mpsc::channel(JOBS_MAX);
+        Self {
+            loaded: watch::Sender::default(),
+            wishes: watch::Sender::new(0),
+            fulfilled: watch::Sender::new(0),
+            appended: Notify::new(),
+            jobs,
+            queue: Mutex::new(queue),
+            workers: Arc::new(Semaphore::new(WORKERS_MAX)),
+            route,
+            counts: Counts::default(),
+        }
+    }
+
+    fn loaded(&self) -> Arc<Loaded> {
+        self.loaded.borrow().clone()
+    }
+
+    /// Whether the state has reached the end of the topic once.
+    fn is_ready(&self) -> bool {
+        *self.fulfilled.borrow() > 0
+    }
+
+    /// Asks the actor to catch up. Returns the number of the wish.
+    fn wish(&self) -> u64 {
+        let mut number = 0;
+        self.wishes.send_modify(|wishes| {
+            *wishes += 1;
+            number = *wishes;
+        });
+        number
+    }
+
+    /// Waits until the state has all that is committed now. False if that takes too long.
+    async fn catch_up(&self) -> bool {
+        let (wish, mut fulfilled) = (self.wish(), self.fulfilled.subscribe());
+        timeout(CATCH_UP_MAX, fulfilled.wait_for(|last| *last >= wish)).await.is_ok()
+    }
+
+    /// Waits until the state has the records of `topic` before `end`.
+    async fn reach(&self, topic: Option<TopicId>, end: Offset) {
+        self.appended.notify_one();
+        let mut loaded = self.loaded.subscribe();
+        // It cannot fail: the sender is a part of this store.
+        let _ = loaded.wait_for(|loaded| loaded.topic == topic && loaded.next >= end).await;
+    }
+
+    /// Runs `work` on the blocking pool when a worker is free. None if it has panicked.
+    async fn work<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Option<T> {
+        let place = self.workers.clone().acquire_owned().await.ok()?;
+        let working = spawn_blocking(move || {
+            let _place = place;
+            work()
+        });
+        working.await.ok()
+    }
+
+    /// Hands a change to the actor. None if too many wait.
+    fn submit(
+        &self,
+        call: Arc<Asked>,
+        may_forward: bool,
+    ) -> Option<oneshot::Receiver<writer::Written>> {
+        let (reply, written) = oneshot::channel();
+        self.jobs.try_send(Job { call, may_forward, reply }).ok().map(|()| written)
+    }
+}
+
+/// A request with its sender.
+struct Asked {
+    caller: Caller,
+    request: Request,
+}
+
+impl Asked {
+    /// The outcome by this state. Unless the request is quick, this belongs on the blocking pool.
+    fn decide(&self, context: &Context, state: &State) -> Outcome {
+        let config = context.config.load_full();
+        let level = config.schema_registry_compatibility_level();
+        let setup = Setup { cluster_id: &context.cluster_id, level };
+        registry::answer(state, setup, &Acls::new(context, self), &self.request)
+    }
+}
+
+fn behind() -> Answer {
+    let why = "This broker cannot read the topic of the schemas to its end now: try again, or ask another one";
+    Answer::error(50002, why)
+}
+
+fn broken() -> Answer {
+    Answer::error(50001, "The registry has failed at this request: see the log of the broker")
+}
+
+/// The schema registry as the listener and the console use it.
+#[derive(Clone)]
+pub struct Registry(Arc<Context>);
+
+impl Registry {
+    /// The registry of a broker.
+    pub const fn of(context: Arc<Context>) -> Self {
+        Self(context)
+    }
+
+    /// The parts of its broker.
+    pub fn context(&self) -> &Context {
+        &self.0
+    }
+
+    /// The id of the cluster.
+    pub fn cluster_id(&self) -> &str {
+        &self.0.cluster_id
+    }
+
+    /// Whether this broker has the listener, or the cluster has the topic.
+    pub fn is_used(&self) -> bool {
+        let has_listener = self.0.config.load().schema_registry_listener().is_some();
+        has_listener || topic::Place::of(&self.0).is_some()
+    }
+
+    /// Answers a request with the rights of `caller`.
+    pub async fn call(&self, caller: &Caller, request: Request) -> Answer {
+        let call = Arc::new(Asked { caller: caller.clone(), request });
+        let answer = match call.request.is_change() {
+            true => self.change(call).await,
+            false => self.read(&call).await,
+        };
+        let answer = answer.unwrap_or_else(|failure| failure);
+        let counts = &self.0.schemas.counts;
+        let count = if answer.status < 400 { &counts.succeeded } else { &counts.failed };
+        count.fetch_add(1, Ordering::Relaxed);
+        answer
+    }
+
+    async fn decide(&self, call: &Arc<Asked>, loaded: Arc<Loaded>) -> Result<Outcome, Answer> {
+        if call.request.is_quick() {
+            return Ok(call.decide(&self.0, &loaded.state));
+        }
+        let (context, call) = (self.0.clone(), call.clone());
+        self.0.schemas.work(move || call.decide(&context, &loaded.state)).await.ok_or_else(broken)
+    }
+
+    async fn read(&self, call: &Arc<Asked>) -> Result<Answer, Answer> {
+        let store = &self.0.schemas;
+        if !store.is_ready() && !store.catch_up().await {
+            return Err(behind());
+        }
+        let before = store.loaded();
+        let outcome = self.decide(call, before.clone()).await?;
+        if !outcome.is_miss {
+            return Ok(outcome.answer);
+        }
+        // Clients take "not found" for final.
+        if !store.catch_up().await {
+            return Err(behind());
+        }
+        match store.loaded() {
+            now if Arc::ptr_eq(&now, &before) => Ok(outcome.answer),
+            now => Ok(self.decide(call, now).await?.answer),
+        }
+    }
+
+    async fn change(&self, call: Arc<Asked>) -> Result<Answer, Answer> {
+        let store = &self.0.schemas;
+        // Each producer registers its schema when it starts. That needs no writer, and works without a leader.
+        if call.request.method == "POST" {
+            let is_current = store.catch_up().await;
+            if store.is_ready() {
+                let Outcome { answer, records, .. } = self.decide(&call, store.loaded()).await?;
+                if records.is_empty() && (is_current || answer.status == 200) {
+                    return Ok(answer);
+                }
+            }
+        }
+        let busy = || Answer::error(50002, "Too many changes wait for the registry: try again");
+        let written = store.submit(call, true).ok_or_else(busy)?.await.map_err(|_| broken())?;
+        written.map(|(answer, _)| answer).map_err(|failure| failure.answer())
+    }
+
+    /// The cluster as `caller` sees it. Each connection goes to the listener between brokers, and then takes on the
+    /// identity of the caller.
+    pub fn cluster(&self, caller: &Caller, client_id: String) -> Cluster {
+        let settings = Settings {
+            client_id,
+            connect_timeout_ms: 4_000,
+            request_timeout_ms: 40_000,
+            route: self.0.schemas.route.clone(),
+            acts_for: Some(Arc::new(envelope::acting_for(caller))),
+            ..Settings::default()
+        };
+        let address = topic::address_of(&self.0, self.0.node_id).unwrap_or_default();
+        Cluster::new(&address, settings, CLUSTER_PATIENCE)
+    }
+
+    /// The metrics, under the names that the usual exporter gives Confluent's. None while the registry is not used.
+    pub fn families(&self) -> Vec<Family> {
+        let (store, counts) = (&self.0.schemas, &self.0.schemas.counts);
+        if *store.wishes.borrow() == 0 {
+            return Vec::new();
+        }
+        let leads = topic::Place::of(&self.0).is_some_and(|place| place.leader == self.0.node_id);
+        let (role, loaded) = (f64::from(u8::from(leads)), store.loaded());
+        let (subjects, schemas) = (loaded.state.subject_count(), loaded.state.schema_count());
+        #[rustfmt::skip]
+        let gauges = [
+            ("kafka_schema_registry_master_slave_role", "1 on the broker that writes the schemas, else 0.", role),
+            ("kafka_schema_registry_node_count", "1 on each broker that reads the schemas.", 1.0),
+            ("vltava_schema_registry_offset", "How far this broker has read the topic.", loaded.next as f64),
+            ("vltava_schema_registry_schemas", "Different schemas that this broker knows.", schemas as f64),
+            ("vltava_schema_registry_subjects", "Subjects that this broker knows.", subjects as f64),
+        ];
+        #[rustfmt::skip]
+        let counters = [
+            ("kafka_schema_registry_api_failure_count", "Requests that got an error.", &counts.failed),
+            ("kafka_schema_registry_api_success_count", "Requests that succeeded.", &counts.succeeded),
+            ("kafka_schema_registry_deleted_count", "Versions that this broker has deleted softly.", &counts.deleted),
+            ("kafka_schema_registry_registered_count", "Versions that this broker has written.", &counts.registered),
+            ("vltava_schema_registry_refused_batches_total", "Batches refused for their schema ids.", &counts.refused_batches),
+            ("vltava_schema_registry_unreadable_records_total", "Records of the topic that were skipped.", &counts.unreadable),
+        ];
+        let gauges = gauges.map(|(name, help, value)| Family::gauge(name, help, value));
+        let counters = counters.map(|(name, help, count)| {
+            Family::counter(name, help, count.load(Ordering::Relaxed) as f64)
+        });
+        gauges.into_iter().chain(counters).collect()
+    }
+}

@@ -1,0 +1,129 @@
+//! The permissions for subjects, as ACLs that Kafka's tools can set and Kafka's nodes keep.
+//!
+//! The subject `S` is the topic `/subjects/S`. No topic has a slash in its name, so no ACL for a real topic or its
+//! prefix means a subject by accident. The subjects `T-key` and `T-value` also follow the ACLs of the topic `T`. A
+//! denial for either resource wins.
+
+use std::sync::Arc;
+
+use super::Asked;
+use crate::api::authorize::{AUDIT, host_of};
+use crate::api::context::Context;
+use crate::audit::Event;
+use crate::controller::names;
+use crate::metadata::Image;
+use crate::registry::{Need, Rights};
+use crate::security::authorizer::{Action, Authorizer, Rule, Subject};
+use crate::security::vocabulary::{CLUSTER_NAME, OnOneLine, Operation, ResourceType};
+
+/// The rights of one request's sender.
+pub(super) struct Acls<'a> {
+    context: &'a Context,
+    call: &'a Asked,
+    image: Arc<Image>,
+    host: String,
+}
+
+impl<'a> Acls<'a> {
+    pub(super) fn new(context: &'a Context, call: &'a Asked) -> Self {
+        Self { context, call, image: context.image(), host: host_of(call.caller.address) }
+    }
+
+    fn decide(&self, authorizer: &Authorizer, action: Action<'_>) -> Rule<'_> {
+        let sender = Subject { principal: self.call.caller.principal.as_str(), host: &self.host };
+        authorizer.decide(&self.image, sender, action)
+    }
+
+    fn of_subject(&self, authorizer: &Authorizer, operation: Operation, subject: &str) -> Rule<'_> {
+        let of_topic = |name: &str| {
+            self.decide(authorizer, Action { operation, resource_type: ResourceType::Topic, name })
+        };
+        let own = of_topic(&resource(subject));
+        let topic = subject.strip_suffix("-value").or_else(|| subject.strip_suffix("-key"));
+        match topic.filter(|topic| names::validate(topic).is_ok()).map(of_topic) {
+            Some(inherited) if weight(&inherited) > weight(&own) => inherited,
+            _ => own,
+        }
+    }
+
+    /// Tells the authorizer's log and the audit log of a decision.
+    fn record(&self, action: Action<'_>, rule: &Rule<'_>) {
+        let (principal, is_allowed) = (self.call.caller.principal.as_str(), rule.is_allowed());
+        let (operation, kind) = (action.operation.name(), action.resource_type.spelled());
+        let (shown, host, name) = (OnOneLine(principal), &self.host, OnOneLine(action.name));
+        let line = |verdict: &str| {
+            format!(
+                "Principal = {shown} is {verdict} operation = {operation} from host = {host} on resource = \
+                 {kind}:LITERAL:{name} for request = SchemaRegistry with resourceRefCount = 1 based on rule {rule}"
+            )
+        };
+        match is_allowed {
+            true => tracing::debug!(target: AUDIT, "{}", line("Allowed")),
+            false => tracing::info!(target: AUDIT, "{}", line("Denied")),
+        }
+        let audit = self.context.audit.as_ref();
+        let Some(audit) = audit.filter(|audit| audit.wants(is_allowed, action.name)) else {
+            return;
+        };
+        audit.record(Event {
+            timestamp: self.context.clock.now(),
+            node: self.context.node_id,
+            event: "authorization",
+            result: Event::result(is_allowed),
+            principal: principal.to_owned(),
+            host: self.host.clone(),
+            listener: "registry".to_owned(),
+            request: "SchemaRegistry".to_owned(),
+            operation,
+            resource: format!("{kind}:{}", action.name),
+            ..Event::default()
+        });
+    }
+}
+
+fn resource(subject: &str) -> String {
+    format!("/subjects/{subject}")
+}
+
+/// Of two rules the heavier decides. A resource without ACLs must not open one that has some.
+fn weight(rule: &Rule<'_>) -> u8 {
+    match rule {
+        Rule::DefaultAllow => 0,
+        Rule::DefaultDeny | Rule::NotReady => 1,
+        _ if rule.is_allowed() => 2,
+        _ => 3,
+    }
+}
+
+impl Rights for Acls<'_> {
+    fn may(&self, need: Need, subject: Option<&str>) -> bool {
+        let Some(authorizer) = &self.context.authorizer else { return true };
+        let Some(subject) = subject else {
+            if need == Need::Read {
+                return true;
+            }
+            let (operation, resource_type) = (Operation::AlterConfigs, ResourceType::Cluster);
+            let action = Action { operation, resource_type, name: CLUSTER_NAME };
+            let rule = self.decide(authorizer, action);
+            self.record(action, &rule);
+            return rule.is_allowed();
+        };
+        let operation = match need {
+            Need::Read => Operation::Describe,
+            Need::Write => Operation::Write,
+            Need::Delete => Operation::Delete,
+            Need::Configure => Operation::AlterConfigs,
+        };
+        let rule = self.of_subject(authorizer, operation, subject);
+        self.record(
+            Action { operation, resource_type: ResourceType::Topic, name: &resource(subject) },
+            &rule,
+        );
+        rule.is_allowed()
+    }
+
+    fn sees(&self, subject: &str) -> bool {
+        let authorizer = self.context.authorizer.as_ref();
+        authorizer.is_none_or(|it| self.of_subject(it, Operation::Describe, subject).is_allowed())
+    }
+}

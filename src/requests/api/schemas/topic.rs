@@ -1,0 +1,150 @@
+//! The topic of the schemas: its leader, its creation, and the refusal of changes that would lose schemas.
+
+use std::pin::pin;
+use std::sync::Arc;
+
+use crate::api::auto_create::wait_until_known;
+use crate::api::context::Context;
+use crate::client::{ClientError, Connection, Pool, Settings};
+use crate::controller::internal_topics::schemas_topic;
+use crate::error::{ApiError, ErrorCode};
+use crate::metadata::configs::ResourceType;
+use crate::metadata::topics::TopicImage;
+use crate::types::{LeaderEpoch, NodeId, TopicIdPartition, host_port};
+use crate::wire::messages::create_topics::CreateTopicsRequest;
+
+/// The version of the CreateTopics request, and its time limit in ms.
+const CREATE: (i16, i32) = (7, 5_000);
+
+/// The only partition of the topic, with its leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Place {
+    pub(super) id: TopicIdPartition,
+    /// −1 for none.
+    pub(super) leader: NodeId,
+    pub(super) epoch: LeaderEpoch,
+}
+
+impl Place {
+    /// The place by this broker's metadata; none while there is no topic.
+    pub(super) fn of(context: &Context) -> Option<Self> {
+        let (image, config) = (context.image.load(), context.config.load());
+        let topic = image.topics.by_name(config.schema_registry_topic())?;
+        let partition = topic.partition(0)?;
+        let id = TopicIdPartition { topic_id: topic.id, partition: 0 };
+        Some(Self { id, leader: partition.leader, epoch: partition.leader_epoch })
+    }
+
+    /// Waits until the metadata has another place than `known`.
+    pub(super) async fn changed(context: &Context, known: Option<Self>) {
+        let mut shown = context.shown.subscribe();
+        // It cannot fail: the sender is a part of the context.
+        let _ = shown.wait_for(|_| Self::of(context) != known).await;
+    }
+
+    /// Asks the leader, for as long as it leads.
+    ///
+    /// # Errors
+    /// `LEADER_NOT_AVAILABLE` if nothing was sent.
+    pub(super) async fn ask<T>(
+        self,
+        context: &Context,
+        pool: &Pool,
+        ask: impl AsyncFnOnce(&Connection) -> Result<T, ClientError>,
+    ) -> Result<T, ApiError> {
+        let unsent = |why: String| ApiError::new(ErrorCode::LeaderNotAvailable, why);
+        let address = address_of(context, self.leader);
+        let address = address.ok_or_else(|| unsent("the topic has no leader".to_owned()))?;
+        let mut moved = pin!(Self::changed(context, Some(self)));
+        let connection = tokio::select! {
+            connected = pool.connection(&address) => connected.map_err(|error| unsent(error.to_string()))?,
+            () = &mut moved => return Err(unsent("the leader has changed".to_owned())),
+        };
+        let why = tokio::select! {
+            biased;
+            answer = ask(&connection) => match answer {
+                Ok(answer) => return Ok(answer),
+                Err(error) => format!("broker {} does not answer: {error}", self.leader),
+            },
+            () = moved => "the leader has changed".to_owned(),
+        };
+        // A broker that hangs must not get the request later.
+        pool.give_up(&address);
+        Err(ApiError::new(ErrorCode::NetworkException, why))
+    }
+}
+
+/// The address of a broker for other brokers.
+pub(super) fn address_of(context: &Context, broker: NodeId) -> Option<String> {
+    let (image, listener) =
+        (context.image.load(), context.config.load().inter_broker_listener_name());
+    let endpoint = image.cluster.endpoint(broker, &listener)?;
+    Some(host_port(&endpoint.host, endpoint.port))
+}
+
+/// Connections to leaders. A broker answers one request of a connection at a time, so each purpose has its own.
+pub(super) fn pool(context: &Context) -> Pool {
+    Pool::new(Settings {
+        client_id: format!("schemas-{}", context.node_id),
+        connect_timeout_ms: 2_000,
+        request_timeout_ms: 15_000,
+        in_flight_max: 16,
+        route: context.schemas.route.clone(),
+        ..Settings::default()
+    })
+}
+
+/// Creates the topic, and waits for the metadata to have it.
+pub(super) async fn create(context: &Context) -> Result<(), ApiError> {
+    let mut topic = schemas_topic(&context.config.load());
+    // Brokers that are down count: the topic stays for good.
+    let brokers = i16::try_from(context.image().cluster.brokers.len()).unwrap_or(i16::MAX);
+    if brokers < topic.replication_factor {
+        let wanted = topic.replication_factor;
+        tracing::info!(brokers, wanted, "the topic of the schemas gets fewer replicas than wanted");
+        topic.replication_factor = brokers.max(1);
+    }
+    let name = topic.name.clone();
+    let request =
+        CreateTopicsRequest { topics: vec![topic], timeout_ms: CREATE.1, ..Default::default() };
+    let asker = context.own_request(CREATE.0, CREATE.1.into());
+    for result in context.controller.send_with(request, asker).await?.topics {
+        match ErrorCode::from_code(result.error_code).unwrap_or(ErrorCode::UnknownServerError) {
+            ErrorCode::None | ErrorCode::TopicAlreadyExists => {}
+            code => {
+                let why = result.error_message.unwrap_or_else(|| code.message().to_owned());
+                return Err(ApiError::new(
+                    code,
+                    format!("the topic {name} cannot be created: {why}"),
+                ));
+            }
+        }
+    }
+    wait_until_known(context, std::iter::once(&name)).await;
+    Ok(())
+}
+
+/// The topic with the error for a request that would harm it; none if this broker does not guard it.
+pub(in crate::api) fn protected(context: &Context) -> Option<(Arc<TopicImage>, ApiError)> {
+    let config = context.config.load();
+    config.schema_registry_listener().filter(|_| config.schema_registry_topic_protected())?;
+    let topic = context.image.load().topics.by_name(config.schema_registry_topic())?.clone();
+    let why = format!(
+        "{} has the schemas of the registry, and must stay one compacted partition. \
+         Set schema.registry.topic.protected=false to change it all the same.",
+        topic.name
+    );
+    Some((topic, ApiError::new(ErrorCode::PolicyViolation, why)))
+}
+
+/// Refuses to give the topic another `cleanup.policy` than `compact`, or none.
+pub(in crate::api) fn check_policy(
+    context: &Context,
+    (kind, name): (i8, &str),
+    policy: Option<&str>,
+) -> Result<(), ApiError> {
+    let is_harmful =
+        ResourceType(kind) == ResourceType::TOPIC && policy.map(str::trim) != Some("compact");
+    let guarded = is_harmful.then(|| protected(context)).flatten();
+    guarded.filter(|(topic, _)| *topic.name == *name).map_or(Ok(()), |(_, error)| Err(error))
+}

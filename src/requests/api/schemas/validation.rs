@@ -1,0 +1,130 @@
+//! Checks the schema ids in a producer's batch, in the same pass as its other checks.
+//!
+//! The check never waits. If it would refuse a batch that it might accept later, it names what it lacks. The request
+//! then waits for that, and holds up the later requests of its connection.
+
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+
+use super::Store;
+use crate::api::context::Context;
+use crate::config::NameStrategy;
+use crate::error::ErrorCode;
+use crate::registry::{Strategy, Unparsed, Validator};
+use crate::wire::records::{self, Options, Record, Rejected, Validated};
+
+/// The things that a final check needs.
+pub(in crate::api) enum Lack {
+    /// The newest records of the registry: an id may have been registered a moment ago.
+    Latest,
+    /// The names of the records in these schemas.
+    Parsed(Vec<Unparsed>),
+}
+
+/// As [`records::check`], with the strategies `wanted` for keys and values. An unknown id is refused for good only if
+/// the state `is_latest`. With a `lack` the error means nothing.
+pub(in crate::api) fn check(
+    store: &Store,
+    batch: Bytes,
+    options: &Options<'_>,
+    (wanted, is_latest): ([Option<NameStrategy>; 2], bool),
+    lack: &mut Option<Lack>,
+) -> Result<Validated, Rejected> {
+    if !store.is_ready() {
+        *lack = Some(Lack::Latest);
+        let code = ErrorCode::RequestTimedOut;
+        return Err(Rejected {
+            code,
+            message: String::new(),
+            record_errors: Vec::new(),
+            fault: None,
+        });
+    }
+    let loaded = store.loaded();
+    let validator = |is_key, wanted: Option<NameStrategy>| {
+        let strategy = match wanted? {
+            NameStrategy::Topic => Strategy::Topic,
+            NameStrategy::Record => Strategy::Record,
+            NameStrategy::TopicRecord => Strategy::TopicRecord,
+        };
+        Some(Validator::new(&loaded.state, options.topic, is_key, strategy))
+    };
+    let (mut keys, mut values) = (validator(true, wanted[0]), validator(false, wanted[1]));
+    let mut has_refused = false;
+    let mut judge = |record: &Record<'_>| {
+        let judged = check_side(&mut keys, record, record.key);
+        let judged = judged.and_then(|()| check_side(&mut values, record, record.value));
+        has_refused |= judged.is_err();
+        judged
+    };
+    let checked = records::check_each(batch, options, Some(&mut judge));
+    if has_refused {
+        let validators = [keys, values].into_iter().flatten();
+        let (missed, unparsed): (Vec<_>, Vec<_>) =
+            validators.map(|it| (it.has_missed, it.unparsed)).unzip();
+        if missed.contains(&true) && !is_latest {
+            *lack = Some(Lack::Latest);
+        } else if unparsed.iter().any(|schemas| !schemas.is_empty()) {
+            *lack = Some(Lack::Parsed(unparsed));
+        } else {
+            store.counts.refused_batches.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+    checked
+}
+
+/// A null key and a tombstone have no schema, and pass.
+#[inline(always)]
+fn check_side(
+    validator: &mut Option<Validator<'_>>,
+    record: &Record<'_>,
+    data: Option<&[u8]>,
+) -> Result<(), String> {
+    let (Some(validator), Some(data)) = (validator, data) else { return Ok(()) };
+    if record.headers.is_empty() {
+        return validator.check(None, data);
+    }
+    let name = validator.header().as_bytes();
+    let header = record.headers.filter(|header| header.key == name).last();
+    validator.check(header.and_then(|header| header.value), data)
+}
+
+/// Gets what the checks of one request lack. It catches up at most once.
+#[derive(Default)]
+pub(in crate::api) struct Supplier {
+    /// The outcome of the attempt to catch up.
+    caught_up: Option<bool>,
+}
+
+impl Supplier {
+    pub(in crate::api) fn has_caught_up(&self) -> bool {
+        self.caught_up == Some(true)
+    }
+
+    /// # Errors
+    /// `REQUEST_TIMED_OUT`, after which producers try again.
+    pub(in crate::api) async fn supply(
+        &mut self,
+        context: &Context,
+        lack: Option<Lack>,
+    ) -> Result<(), ErrorCode> {
+        let store = &context.schemas;
+        let is_supplied = match lack {
+            None => true,
+            Some(Lack::Latest) => {
+                if self.caught_up.is_none() {
+                    self.caught_up = Some(store.catch_up().await);
+                }
+                self.has_caught_up()
+            }
+            Some(Lack::Parsed(unparsed)) => {
+                let loaded = store.loaded();
+                let parse =
+                    move || unparsed.iter().for_each(|schemas| schemas.parse(&loaded.state));
+                store.work(parse).await.is_some()
+            }
+        };
+        if is_supplied { Ok(()) } else { Err(ErrorCode::RequestTimedOut) }
+    }
+}

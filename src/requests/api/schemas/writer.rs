@@ -1,0 +1,186 @@
+//! Decides changes of the registry and writes their records, on the leader of the topic.
+//!
+//! A decision needs a state with every record that is in the log or may still get there. After a change of the leader,
+//! and after an append without a clear end, the writer therefore first commits a record that changes nothing. Appends
+//! keep their order, so each earlier one is before that record, or never in the log.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use tokio::sync::oneshot;
+
+use super::topic::Place;
+use super::{Asked, broken};
+use crate::api::context::Context;
+use crate::blocking::spawn_blocking;
+use crate::error::{ApiError, ErrorCode};
+use crate::partition::append::Append;
+use crate::partition::replica::Replica;
+use crate::registry::{Answer, Record};
+use crate::types::Offset;
+use crate::wire::records::{BatchBuilder, check};
+
+/// The answer to a change, with the offset behind its records.
+pub(super) type Written = Result<(Answer, Offset), Failure>;
+
+/// The reason why a change has no answer.
+#[derive(Debug)]
+pub(super) struct Failure {
+    pub(super) error: ApiError,
+    /// Whether its records may be committed all the same.
+    pub(super) is_uncertain: bool,
+}
+
+impl Failure {
+    pub(super) fn uncertain(error: impl Into<ApiError>) -> Self {
+        Self { error: error.into(), is_uncertain: true }
+    }
+
+    pub(super) fn answer(&self) -> Answer {
+        let code = match self.error.code {
+            ErrorCode::RequestTimedOut => 50002,
+            ErrorCode::NetworkException => 50003,
+            ErrorCode::LeaderNotAvailable | ErrorCode::NotLeaderOrFollower => 50004,
+            _ => 50001,
+        };
+        let outcome = if self.is_uncertain { "may not be stored" } else { "is not stored" };
+        Answer::error(code, &format!("The change {outcome}: {}", self.error.text()))
+    }
+}
+
+impl From<ApiError> for Failure {
+    fn from(error: ApiError) -> Self {
+        Self { error, is_uncertain: false }
+    }
+}
+
+impl From<ErrorCode> for Failure {
+    fn from(code: ErrorCode) -> Self {
+        ApiError::from(code).into()
+    }
+}
+
+/// See the module. Its futures may be dropped at any point.
+#[derive(Default)]
+pub(super) struct Writer {
+    /// The leadership in which all appends of this writer have ended well.
+    settled: Option<Place>,
+}
+
+impl Writer {
+    /// Decides a change, and commits its records.
+    pub(super) async fn write(
+        &mut self,
+        context: &Arc<Context>,
+        place: Place,
+        call: &Arc<Asked>,
+    ) -> Written {
+        let replica = self.prepare(context, place).await?;
+        let (store, loaded) = (&context.schemas, context.schemas.loaded());
+        let end = loaded.next;
+        let (asked, node) = (call.clone(), context.clone());
+        let Ok(outcome) = spawn_blocking(move || asked.decide(&node, &loaded.state)).await else {
+            return Ok((broken(), end));
+        };
+        if outcome.records.is_empty() {
+            // A former leader lacks the changes of its successor.
+            return match replica.still_leads().await {
+                true => Ok((outcome.answer, end)),
+                false => Err(ErrorCode::NotLeaderOrFollower.into()),
+            };
+        }
+        let batch = match batch(context, &replica, &outcome.records) {
+            Ok(batch) => batch,
+            Err(error) => {
+                let why = format!(
+                    "The change is too large for the topic of the schemas: {}",
+                    error.text()
+                );
+                return Ok((Answer::error(42209, &why), end));
+            }
+        };
+        let end = self.commit(place, &replica, batch, outcome.records.len()).await?;
+        store.counts.registered.fetch_add(outcome.registered, Ordering::Relaxed);
+        store.counts.deleted.fetch_add(outcome.deleted, Ordering::Relaxed);
+        Ok((outcome.answer, end))
+    }
+
+    /// Makes sure that the state has the whole log, and that nothing deleted can come back.
+    pub(super) async fn prepare(
+        &mut self,
+        context: &Context,
+        place: Place,
+    ) -> Result<Arc<Replica>, Failure> {
+        let (store, replica) = (&context.schemas, context.replica(&place.id)?);
+        replica.check_leader(place.epoch)?;
+        check_topic(context, &replica)?;
+        let mut records =
+            if self.settled == Some(place) { Vec::new() } else { vec![Record::noop()] };
+        loop {
+            if !records.is_empty() {
+                let batch = batch(context, &replica, &records)?;
+                let committed = self.commit(place, &replica, batch, records.len()).await;
+                committed.map_err(|failure| failure.error)?;
+            }
+            let end = replica.view().await?.log_end_offset();
+            tokio::select! {
+                () = store.reach(Some(place.id.topic_id), end) => {}
+                () = Place::changed(context, Some(place)) => return Err(ErrorCode::NotLeaderOrFollower.into()),
+            }
+            records = store.loaded().state.repairs();
+            if records.is_empty() {
+                return Ok(replica);
+            }
+        }
+    }
+
+    /// Appends a batch of `count` records in the epoch of `place`. Returns the offset behind it.
+    async fn commit(
+        &mut self,
+        place: Place,
+        replica: &Arc<Replica>,
+        batch: Bytes,
+        count: usize,
+    ) -> Result<Offset, Failure> {
+        if !replica.has_enough_in_sync() {
+            return Err(ErrorCode::NotEnoughReplicas.into());
+        }
+        self.settled = None;
+        let (reply, answer) = oneshot::channel();
+        let append = Append { leader_epoch: place.epoch, ..Append::from_client(batch, reply) };
+        replica.append(append).map_err(Failure::uncertain)?;
+        let answer =
+            answer.await.map_err(|_| Failure::uncertain(ErrorCode::NotLeaderOrFollower))?;
+        let appended = answer.map_err(Failure::uncertain)?;
+        self.settled = Some(place);
+        Ok(appended.base_offset + count as Offset)
+    }
+}
+
+/// Refuses a topic that would lose schemas. Somebody else may have created it.
+fn check_topic(context: &Context, replica: &Replica) -> Result<(), ApiError> {
+    let (image, settings, name) = (context.image.load(), replica.settings(), &replica.name.topic);
+    let why = if !settings.config.compact || settings.config.delete {
+        format!("the topic {name} would lose schemas: set its cleanup.policy to compact")
+    } else if image
+        .topics
+        .by_id(replica.id.topic_id)
+        .is_some_and(|topic| topic.partitions.len() > 1)
+    {
+        format!("the topic {name} must have one partition")
+    } else {
+        return Ok(());
+    };
+    Err(ApiError::new(ErrorCode::InvalidConfig, why))
+}
+
+/// The records as one batch, by the settings of the topic. So a change is committed whole or not at all.
+fn batch(context: &Context, replica: &Replica, records: &[Record]) -> Result<Bytes, ApiError> {
+    let (mut batch, now) = (BatchBuilder::new(), context.clock.now());
+    for record in records {
+        batch.append(now, Some(&record.key), record.value.as_deref());
+    }
+    let options = replica.settings().check_options(&replica.name.topic, 0, now);
+    Ok(check(batch.build(), &options)?.bytes)
+}
