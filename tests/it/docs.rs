@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use crate::tidy::{crates, modules};
 
-const PAGES: [&str; 14] = [
+const PAGES: [&str; 15] = [
     "README.md",
     "CONTRIBUTING.md",
     "ARCHITECTURE.md",
@@ -19,6 +19,7 @@ const PAGES: [&str; 14] = [
     "docs/operations.md",
     "docs/performance.md",
     "docs/queues.md",
+    "docs/schemas.md",
     "docs/security.md",
 ];
 

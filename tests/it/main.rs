@@ -11,6 +11,7 @@ mod operations;
 mod producing;
 mod reassignment;
 mod returning;
+mod schemas;
 mod secrets;
 mod secured;
 mod tidy;
