@@ -123,7 +123,7 @@ impl Comparison {
         self.failure(pair).is_none()
     }
 
-    /// The position of the first pair that fits. If the very first does not, all others are judged at once, not in turn.
+    /// The position of the first pair that fits. If the very first does not, all others are judged at once.
     pub(super) fn first_fit(&mut self, pairs: impl Iterator<Item = Pair>) -> Option<usize> {
         let mut found = None;
         for (position, pair) in pairs.enumerate() {

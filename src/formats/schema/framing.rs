@@ -1,7 +1,7 @@
 //! How a record names its schema: by a prefix of its key or value, or by a header.
 //!
-//! Both have the same form: the byte 0 and an id of 4 bytes, or the byte 1 and a guid of 16. For Protobuf the indexes of
-//! the message follow: their number and each of them, as zigzag varints. A single 0 means the first message.
+//! Both have the same form: the byte 0 and an id of 4 bytes, or the byte 1 and a guid of 16. For Protobuf the indexes
+//! of the message follow: their number and each of them, as zigzag varints. A single 0 means the first message.
 
 use super::limits::DEPTH_MAX;
 use super::{Format, SchemaError};

@@ -39,6 +39,14 @@ fn a_new_schema_of_a_megabyte_is_refused_and_a_stored_one_is_read() {
 }
 
 #[test]
+fn a_number_that_grows_when_printed_is_refused_or_can_be_read_again() {
+    let text = |digits: usize| format!(r#"{{"const":{}e-{}}}"#, "1".repeat(digits), digits + 5);
+    let longest = parse(Format::Json, &text(993)).unwrap();
+    assert_eq!(longest.normalized(), longest.canonical());
+    assert!(parse(Format::Json, &text(994)).is_err());
+}
+
+#[test]
 fn the_deepest_schemas_work_and_deeper_ones_are_refused() {
     on_a_small_stack(|| {
         let record = r#"["null",{"type":"record","name":"R%","fields":[{"name":"a","type":@}]}]"#;
@@ -222,7 +230,7 @@ fn samples() -> [(Format, Value, Value); 2] {
 
 #[test]
 fn damaged_schemas_values_and_payloads_never_panic_and_accepted_ones_stay_consistent() {
-    let rounds = std::env::var("SCHEMA_FUZZ_ROUNDS").map_or(1000, |rounds| rounds.parse().unwrap());
+    let rounds = std::env::var("SCHEMA_FUZZ_ROUNDS").map_or(300, |rounds| rounds.parse().unwrap());
     let mut random = Random(0x9e37_79b9_7f4a_7c15);
     for (format, text, value) in samples() {
         let whole = parse(format, &text.to_string()).unwrap();

@@ -1,7 +1,8 @@
 //! Avro, by the rules of Apache Avro's Java library, which Confluent's registry uses.
 //!
-//! This file has the model. `parse` builds it and `defaults` checks it, `print` gives its texts, `compare` has the rules
-//! of schema resolution, and `decode` and `encode` turn records into JSON and back, with `logical` for dates and decimals.
+//! This file has the model. `parse` builds it and `defaults` checks it, `print` gives its texts, `compare` has the
+//! rules of schema resolution, and `decode` and `encode` turn records into JSON and back. `logical` has dates and
+//! decimals.
 //!
 //! The crate apache-avro is not used: it cannot print Java's text, has no lenient mode for stored schemas, and lets a
 //! payload decide how deep its decoder recurses.

@@ -19,9 +19,9 @@ pub(super) enum Json {
     /// As it was spelled.
     Number(String),
     String(String),
-    Array(Vec<Json>),
+    Array(Vec<Self>),
     /// In the order of the text, each key once.
-    Object(Vec<(String, Json)>),
+    Object(Vec<(String, Self)>),
 }
 
 /// How a number with a fraction or an exponent is printed.

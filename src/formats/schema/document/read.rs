@@ -9,7 +9,7 @@ use crate::schema::limits::{Budget, DEPTH_MAX, VALUE_DEPTH_MAX};
 
 /// A record of Avro in a union takes four levels of JSON.
 const SCHEMA_DEPTH_MAX: usize = 4 * DEPTH_MAX + 8;
-/// Jackson has the same limit.
+/// Of a number as it is printed. Jackson has the same limit.
 const NUMBER_BYTES_MAX: usize = 1000;
 
 #[derive(Clone, Copy, PartialEq)]
@@ -191,7 +191,11 @@ impl Reader<'_> {
         let (text, rest) = self.rest.split_at(self.rest.bytes().take_while(is_part).count());
         let digits = text.strip_prefix('-').unwrap_or(text).as_bytes();
         let has_leading_zero = matches!(digits, [b'0', b'0'..=b'9', ..]);
-        if has_leading_zero || text.len() > NUMBER_BYTES_MAX || Decimal::parse(text).is_none() {
+        // Printing may add a few bytes, and the printed text must be readable too.
+        let is_short = |number: Decimal| {
+            text.len() < NUMBER_BYTES_MAX / 2 || number.to_string().len() <= NUMBER_BYTES_MAX
+        };
+        if has_leading_zero || !Decimal::parse(text).is_some_and(is_short) {
             return Err(self.expected("a number"));
         }
         self.rest = rest;

@@ -3,14 +3,13 @@
 //! A keyword with a wrong value is an error in a new schema, and is ignored in a stored one.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::hash::{DefaultHasher, Hash, Hasher};
 
 use super::model::{
     Additional, Array, BOUNDS, Branch, Criterion, Id, Kind, Limit, Measure, Node, Object, Rest,
     Rules, Typed, key_of,
 };
 use super::pattern::{PatternId, Patterns, check_syntax};
-use super::refs::{Draft, Index, Place, REF_KEYWORDS, address, meta_schema};
+use super::refs::{Draft, Index, Place, REF_KEYWORDS, address, hash, meta_schema};
 use crate::schema::document::Json;
 use crate::schema::limits::{DEPTH_MAX, too_deep};
 use crate::schema::misfit::short;
@@ -92,12 +91,6 @@ struct Loader<'a> {
     targets: Vec<(Id, Place<'a>, &'a str)>,
 }
 
-fn digest(text: impl Hash) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    text.hash(&mut hasher);
-    hasher.finish()
-}
-
 impl<'a> Loader<'a> {
     fn complain(&self, message: String) -> Loaded<()> {
         if self.is_strict { Err(SchemaError::invalid(message)) } else { Ok(()) }
@@ -125,7 +118,7 @@ impl<'a> Loader<'a> {
 
     /// A part of an object of the text. `keyword` tells it from the other parts.
     fn part(&mut self, keyword: &str, kind: Kind) -> Branch {
-        Branch { id: self.add(kind), digest: digest(keyword) }
+        Branch { id: self.add(kind), digest: hash(keyword) }
     }
 
     fn schema(&mut self, json: &'a Json, owner: &str) -> Loaded<Id> {
@@ -239,7 +232,10 @@ impl<'a> Loader<'a> {
             let Some(schemas) = self.get(json, key, "an array", Json::as_array)? else { continue };
             let mut branches = Vec::new();
             for schema in schemas {
-                branches.push(Branch { id: self.schema(schema, key)?, digest: digest(schema) });
+                branches.push(Branch {
+                    id: self.schema(schema, key)?,
+                    digest: self.index.digest(schema),
+                });
             }
             parts.push(self.part(key, Kind::Combined(criterion, branches)));
         }

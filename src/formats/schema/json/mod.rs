@@ -1,7 +1,8 @@
 //! JSON Schema, drafts 4, 6, 7, 2019-09 and 2020-12, compared by the rules of Confluent's registry.
 //!
 //! `model` has the nodes that `load` makes of a text, with `refs` for `$ref` and `pattern` for regular expressions.
-//! `compare` and `compare_contents` have the rules of compatibility, and `explain` their messages. `validate` checks a value.
+//! `compare` and `compare_contents` have the rules of compatibility, and `explain` their messages.
+//! `validate` checks a value.
 //!
 //! The crate jsonschema is not used: the comparer needs a model of its own in any case, and that crate is slow to build
 //! and puts no bound on the work for a value.

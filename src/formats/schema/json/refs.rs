@@ -1,6 +1,7 @@
 //! Finds the target of a `$ref` in the schema and its references. Nothing is ever fetched.
 
 use std::collections::HashMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::rc::Rc;
 
 use crate::schema::document::Json;
@@ -43,6 +44,12 @@ pub(super) fn address(json: &Json) -> usize {
     std::ptr::from_ref(json).addr()
 }
 
+pub(super) fn hash(value: impl Hash) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    value.hash(&mut hasher);
+    hasher.finish()
+}
+
 /// A document, or a part with an `$id`: the `$ref`s in it are relative to it.
 #[derive(Clone)]
 struct Scope<'a> {
@@ -59,6 +66,8 @@ pub(super) struct Index<'a> {
     scopes: HashMap<usize, Scope<'a>>,
     /// The objects that pointers have led through, so that a large `definitions` is searched once.
     tables: HashMap<usize, HashMap<&'a str, &'a Json>>,
+    /// By address, so that a branch in a branch is hashed once.
+    digests: HashMap<usize, u64>,
 }
 
 impl<'a> Index<'a> {
@@ -130,6 +139,24 @@ impl<'a> Index<'a> {
         let older = fragment.strip_prefix("/$defs/").map(|rest| format!("/definitions/{rest}"));
         let found = self.walk(top, &fragment).or_else(|| self.walk(top, &older?))?;
         Some((found, draft))
+    }
+
+    /// A hash of a part of a text. The order of keys does not count.
+    pub(super) fn digest(&mut self, json: &Json) -> u64 {
+        let mut digest = match (self.digests.get(&address(json)), json) {
+            (Some(known), _) => return *known,
+            (None, Json::Array(_)) => 1_u64,
+            (None, Json::Object(_)) => 2,
+            (None, _) => return hash(json),
+        };
+        for item in json.as_array().unwrap_or_default() {
+            digest = hash((digest, self.digest(item)));
+        }
+        for (key, value) in json.as_object().unwrap_or_default() {
+            digest = digest.wrapping_add(hash((key, self.digest(value))));
+        }
+        self.digests.insert(address(json), digest);
+        digest
     }
 
     fn anchor(&self, top: &Json, name: &str) -> Option<&'a Json> {
