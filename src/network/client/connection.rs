@@ -258,7 +258,7 @@ impl Connection {
     }
 
     /// Sends a request in `version`, and waits for the response at most `wait`.
-    pub async fn send_within<R: Request>(
+    pub(crate) async fn send_within<R: Request>(
         &self,
         request: &R,
         version: i16,

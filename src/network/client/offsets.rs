@@ -87,7 +87,7 @@ pub async fn committed(
 
 /// The same for a member that begins to read. Fails with an error that may pass while a transaction is about to change
 /// one of the offsets (KIP-447): the member would read the transaction's records again.
-pub async fn stable_committed(
+pub(crate) async fn stable_committed(
     cluster: &mut Cluster,
     group: &str,
     partitions: &[TopicPartition],
@@ -199,7 +199,7 @@ pub async fn commit(
 pub type Positions = BTreeMap<TopicPartition, (Offset, LeaderEpoch)>;
 
 /// As [`commit`], with leader epochs.
-pub async fn commit_positions(
+pub(crate) async fn commit_positions(
     cluster: &mut Cluster,
     group: &str,
     committer: &Committer,
@@ -208,7 +208,7 @@ pub async fn commit_positions(
     commit_with_metadata(cluster, group, committer, positions, &BTreeMap::new()).await
 }
 
-/// As [`commit_positions`], with a text for some of the partitions.
+/// As [`commit`], with leader epochs, and with a text for some of the partitions.
 pub async fn commit_with_metadata(
     cluster: &mut Cluster,
     group: &str,

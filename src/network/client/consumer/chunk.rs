@@ -113,7 +113,7 @@ impl Chunk {
                 aborting.insert(transaction.producer_id);
             }
             // Brokers send whole stored batches: the first ones may lie before the fetch offset.
-            if header.next_offset() <= self.position {
+            if header.next_offset() <= self.position && !header.is_control() {
                 continue;
             }
             // Control batches are read, since they end the transactions.
@@ -142,7 +142,7 @@ impl Chunk {
             }
             // Compaction may have removed the batch's last records: going on behind the last one left would fetch the
             // same batch for ever.
-            next = header.next_offset();
+            next = next.max(header.next_offset());
         }
         Ok(next)
     }
@@ -180,6 +180,20 @@ mod tests {
         assert_eq!(offsets(&chunk, 9), (vec![6, 7], 8));
         assert_eq!(offsets(&chunk, 1), (vec![6], 7));
         assert_eq!(chunk.end().ok(), Some(8));
+    }
+
+    #[test]
+    fn a_marker_before_the_position_still_ends_its_transaction() {
+        let batch = |offset, key: Option<&[u8]>| {
+            let builder = BatchBuilder::new().base_offset(offset).producer(1, 0, 0);
+            let mut builder = builder.transactional(true).control(key.is_some());
+            builder.append(1, key, Some(&[0; 6]));
+            builder.build()
+        };
+        let abort = Some(&[0_u8; 4][..]);
+        let bytes = [batch(0, None), batch(1, abort), batch(2, None), batch(3, None)].concat();
+        let aborted = AbortedTransaction { producer_id: 1, first_offset: 0, ..Default::default() };
+        assert_eq!(offsets(&chunk(bytes.into(), 3, Some(vec![aborted])), 9), (vec![3], 4));
     }
 
     #[test]

@@ -161,14 +161,27 @@ impl Consumer {
         let outcome = self.prepare().await;
         self.handle_outcome(outcome, None).await?;
         let soon = Instant::now() + RETRY;
-        let is_placed = |position: &Position| matches!(position, Position::At(..));
-        let is_ready = self.assigned && self.positions.values().all(is_placed);
+        let is_ready = self.assigned && self.has_positions();
         Ok(if is_ready { self.next_due().min(self.next_refresh).max(soon) } else { soon })
     }
 
     /// The assigned partitions; none while the consumer has not found them, or has to join its group.
     pub fn assignment(&self) -> Option<Vec<TopicPartition>> {
         self.assigned.then(|| self.positions.keys().cloned().collect())
+    }
+
+    /// Whether each assigned partition has an offset to read at, or can have none until the caller chooses one.
+    pub fn has_positions(&self) -> bool {
+        self.positions.values().all(|position| match position {
+            Position::At(..) => true,
+            Position::Committed => self.settings.reset.is_none(),
+            Position::Time(_) => false,
+        })
+    }
+
+    /// The topics that it reads, as far as it has found them.
+    pub fn topics(&self) -> &[String] {
+        &self.found.topics
     }
 
     /// The sender of commits in the name of this consumer; none if it has to join its group first.

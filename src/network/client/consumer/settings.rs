@@ -7,7 +7,7 @@ use crate::client::offsets::{EARLIEST, LATEST};
 use crate::types::{Millis, Offset, PartitionId, TopicPartition};
 
 /// The topics or partitions to read.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Subject {
     /// A topic.
     Topic(String),

@@ -20,7 +20,7 @@ const INCOMPLETE_REFRESH: Duration = Duration::from_millis(500);
 /// The topics to subscribe to, and their partitions.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Found {
-    topics: Vec<String>,
+    pub(super) topics: Vec<String>,
     partitions: Vec<TopicPartition>,
 }
 
