@@ -2,3 +2,6 @@
 
 // Avro, Protobuf and JSON Schema: texts, compatibility, and records to JSON and back.
 pub mod schema;
+
+// The client's side of a registry: schemas by id or by subject, with their references.
+pub mod catalog;

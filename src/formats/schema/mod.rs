@@ -248,7 +248,7 @@ impl Schema {
     }
 
     /// The indexes of a message of Protobuf.
-    pub fn message_indexes(&self, full_name: &str) -> Option<Vec<i32>> {
+    pub(crate) fn message_indexes(&self, full_name: &str) -> Option<Vec<i32>> {
         match &self.0 {
             Parsed::Protobuf(schema) => schema.message_indexes(full_name),
             _ => None,
@@ -300,7 +300,11 @@ impl Schema {
     }
 
     /// A payload as JSON for people: Avro's unions have no wrapper, and its logical types are dates and decimals.
-    pub fn decode_readable(&self, indexes: &[i32], payload: &[u8]) -> Result<Value, SchemaError> {
+    pub(crate) fn decode_readable(
+        &self,
+        indexes: &[i32],
+        payload: &[u8],
+    ) -> Result<Value, SchemaError> {
         match &self.0 {
             Parsed::Avro(schema) => schema.decode_readable(payload),
             _ => self.decode(indexes, payload),

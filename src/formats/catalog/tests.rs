@@ -1,0 +1,110 @@
+//! A catalog against a registry that answers from a table.
+
+use std::cell::RefCell;
+use std::pin::pin;
+use std::task::{Context, Poll, Waker};
+
+use serde_json::json;
+
+use super::*;
+
+struct Table {
+    answers: Vec<(&'static str, Value)>,
+    calls: RefCell<Vec<String>>,
+}
+
+impl Source for Table {
+    async fn call(&self, method: &str, target: &str, _: Option<&Value>) -> Result<Value, Refusal> {
+        let call = format!("{method} {target}");
+        let found = self.answers.iter().find(|(known, _)| *known == call);
+        self.calls.borrow_mut().push(call);
+        let missing = || Refusal { status: 404, message: "not found".to_owned() };
+        found.map(|(_, answer)| answer.clone()).ok_or_else(missing)
+    }
+
+    async fn compute<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Refusal> {
+        Ok(work())
+    }
+}
+
+fn catalog(answers: &[(&'static str, Value)]) -> Catalog<Table> {
+    Catalog::new(Table { answers: answers.to_vec(), calls: RefCell::default() }, Cache::default())
+}
+
+fn now<T>(work: impl Future<Output = T>) -> T {
+    match pin!(work).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(done) => done,
+        Poll::Pending => panic!("nothing here waits"),
+    }
+}
+
+fn refers(text: &str, subjects: &[&str]) -> Value {
+    let references = subjects.iter().map(|one| json!({"name": one, "subject": one, "version": 1}));
+    json!({"id": 7, "version": 1, "schema": text, "references": references.collect::<Vec<_>>()})
+}
+
+fn writer(catalog: &Catalog<Table>, choice: &Choice) -> Result<Writer, Refusal> {
+    now(catalog.writer(("t", Part::Value), &Naming::Topic, choice, None))
+}
+
+#[test]
+fn references_follow_their_own_and_a_circle_ends() {
+    let catalog = catalog(&[
+        ("GET /subjects/%3A.c%3Aa%2Fb/versions/1?deleted=true", refers("A", &["z"])),
+        ("GET /subjects/%3A.c%3Az/versions/1?deleted=true", refers("Z", &["a/b"])),
+    ]);
+    let found = now(catalog.references(&refers("", &["a/b", "z"]), ":.c:top")).expect("all exist");
+    assert_eq!(found.iter().map(|(_, text)| text).collect::<Vec<_>>(), ["Z", "A"]);
+    let missing = now(catalog.references(&refers("", &["z"]), "top")).expect_err("another context");
+    assert_eq!(missing.message, "the reference z: not found");
+}
+
+#[test]
+fn a_record_is_read_as_it_was_written() {
+    let order =
+        refers(r#"{"type":"record","name":"O","fields":[{"name":"c","type":"C"}]}"#, &["C"]);
+    let colour = refers(r#"{"type":"enum","name":"C","symbols":["RED","BLUE"]}"#, &[]);
+    let catalog = catalog(&[
+        ("GET /subjects/t-value/versions/latest", order.clone()),
+        ("GET /schemas/ids/7", order),
+        ("GET /subjects/C/versions/1?deleted=true", colour),
+    ]);
+    let writer = writer(&catalog, &Choice::Version(-1)).expect("it is registered");
+    let bytes = writer.encode(br#"{"c":"BLUE"}"#).expect("it fits");
+    assert_eq!(bytes, [0, 0, 0, 0, 7, 2]);
+    let mut readers = Readers::default();
+    assert_eq!(now(readers.learn(&catalog, SchemaId::Id(7))), Ok(()));
+    let decoded = readers.decode(None, &bytes, Style::Exact).expect("it is whole");
+    assert_eq!(decoded.value, json!({"c": "BLUE"}));
+    assert!(now(readers.learn(&catalog, SchemaId::Id(8))).is_err());
+    let unknown = readers.decode(None, &[0, 0, 0, 0, 8], Style::Exact).expect_err("no schema");
+    assert_eq!(unknown.message, "the schema 8: not found");
+}
+
+#[test]
+fn a_schema_is_registered_only_if_that_is_wanted() {
+    let catalog = catalog(&[("POST /subjects/t-value/versions", json!({"id": 3}))]);
+    let described = json!({"schema": "\"int\""});
+    let given =
+        |registers| Choice::Given { described: described.clone(), registers, normalizes: false };
+    assert!(writer(&catalog, &given(false)).expect_err("it is unknown").is_missing());
+    assert_eq!(*catalog.source.calls.borrow(), ["POST /subjects/t-value"]);
+    assert_eq!(writer(&catalog, &given(true)).expect("it is registered").id, 3);
+}
+
+#[test]
+fn foreign_ids_and_schemas_with_rules_write_nothing() {
+    let mut ruled = refers("\"int\"", &[]);
+    ruled["ruleSet"] = json!({"domainRules": [{"name": "encrypt", "mode": "WRITEREAD"}]});
+    let catalog = catalog(&[
+        ("GET /subjects/t-value/versions/1", ruled),
+        ("GET /schemas/ids/7", refers("\"int\"", &[])),
+        ("GET /schemas/ids/7/versions?subject=t-value", json!([{"subject": "u", "version": 1}])),
+    ]);
+    let says = |choice| writer(&catalog, &choice).expect_err("it is refused").message;
+    assert!(says(Choice::Version(1)).starts_with("the schema has the rule \"encrypt\""));
+    assert_eq!(says(Choice::Id(7)), "the schema 7 is no version of t-value");
+}
