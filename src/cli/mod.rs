@@ -36,6 +36,7 @@ the server
   rebalance                        plan and carry out moves for brokers added, removed or loaded unevenly
   roll                             restart the nodes of a cluster one after the other, as long as all goes well
   why QUESTION                     say why a group, a partition or a permission is as it is, and what to do
+  schemas …                        list, compare, check, register, export and import the schemas of a registry
   storage …                        format and inspect log directories
   backup, restore                  save topics, offsets and settings to a directory or to S3, and bring them back
   sim                              simulate clusters with faults, and look for what goes wrong
@@ -47,6 +48,10 @@ Kafka's tools, with their options and output
   producer-perf-test  consumer-perf-test  e2e-latency  verifiable-producer  verifiable-consumer
   client-compatibility-test
   share-groups  console-share-consumer  share-consumer-perf-test  verifiable-share-consumer  streams-groups
+
+The console's producer and consumer with a schema
+  avro-console-producer  protobuf-console-producer  json-schema-console-producer
+  avro-console-consumer  protobuf-console-consumer  json-schema-console-consumer
 
   completions bash|zsh|fish        print a script by which a shell completes all of these
   man DIR                          write the manual pages into DIR

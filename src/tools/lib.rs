@@ -4,6 +4,7 @@
 #![recursion_limit = "256"]
 
 use vltava_cluster::{metadata, quota, security};
+use vltava_formats::{catalog, schema};
 use vltava_network::{client, http, sasl, tls, transport};
 use vltava_protocol::{clock, encoding, error, java, random, re2, types, wire};
 use vltava_runtime::{config, host_name};

@@ -17,6 +17,7 @@ mod time;
 pub mod tool;
 mod user_file;
 
+use crate::schema::Format;
 pub use help::HELP;
 
 /// The name of a command, and the function that runs it: from the arguments behind the name to the exit code.
@@ -63,6 +64,13 @@ pub static TOOLS: &[Command] = &[
     ("rebalance", own::rebalance::run),
     ("roll", own::roll::run),
     ("why", own::why::run),
+    ("schemas", own::schemas::run),
+    ("avro-console-producer", |args| kafka::console_producer::run_with(Format::Avro, args)),
+    ("avro-console-consumer", |args| kafka::console_consumer::run_with(Format::Avro, args)),
+    ("protobuf-console-producer", |args| kafka::console_producer::run_with(Format::Protobuf, args)),
+    ("protobuf-console-consumer", |args| kafka::console_consumer::run_with(Format::Protobuf, args)),
+    ("json-schema-console-producer", |args| kafka::console_producer::run_with(Format::Json, args)),
+    ("json-schema-console-consumer", |args| kafka::console_consumer::run_with(Format::Json, args)),
 ];
 
 /// Writes to standard output. Errors are ignored: the reader may be gone.

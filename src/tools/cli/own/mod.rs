@@ -8,5 +8,6 @@ pub(super) mod drain;
 pub(super) mod progress;
 pub(super) mod rebalance;
 pub(super) mod roll;
+pub(super) mod schemas;
 pub(super) mod units;
 pub(super) mod why;

@@ -42,6 +42,9 @@ impl Deserializer {
     }
 
     fn of_class(class: &str) -> Option<Self> {
+        if super::schemas::is_deserializer(class) {
+            return Some(Self::None);
+        }
         Some(match class.strip_prefix(PACKAGE).unwrap_or(class).strip_suffix("Deserializer")? {
             "ByteArray" => Self::None,
             "String" => Self::String,

@@ -4,6 +4,10 @@ use std::io::Write;
 
 use super::coordinator;
 use super::deserializer::Deserializer;
+use super::pieces::Source;
+use super::schemas::Decoding;
+use crate::catalog::Part;
+use crate::cli::clients::registry::format_of;
 use crate::cli::options::Exception;
 use crate::cli::tool::{Properties, property};
 use crate::types::PartitionId;
@@ -50,6 +54,8 @@ pub(super) struct Formatter {
     key_deserializer: Deserializer,
     value_deserializer: Deserializer,
     headers_deserializer: Deserializer,
+    /// None unless keys or values have a schema.
+    decoding: Option<Decoding>,
 }
 
 impl Formatter {
@@ -77,12 +83,36 @@ impl Formatter {
             key_deserializer: Deserializer::new(properties, "key.deserializer"),
             value_deserializer: Deserializer::new(properties, "value.deserializer"),
             headers_deserializer: Deserializer::new(properties, "headers.deserializer"),
+            decoding: None,
+        }
+    }
+
+    /// The same, which also decodes by schemas if the class or a deserializer asks for that.
+    pub(super) fn with_schemas(class: &str, properties: &Properties) -> Result<Self, Exception> {
+        let has_schemas = format_of(class, "MessageFormatter").is_some();
+        let plain =
+            Self::new(if has_schemas { "DefaultMessageFormatter" } else { class }, properties);
+        let decoding = Decoding::new(has_schemas, [plain.key, plain.value], properties)?;
+        Ok(Self { decoding, ..plain })
+    }
+
+    /// Fetches the schemas that the first `max` of these records need, up to the first missing one unless such records
+    /// are skipped.
+    pub(super) async fn prepare(
+        &self,
+        records: &impl Source,
+        max: u64,
+        skips: bool,
+    ) -> Result<(), Exception> {
+        match &self.decoding {
+            Some(decoding) => decoding.prepare(records, max, skips).await,
+            None => Ok(()),
         }
     }
 
     /// Whether there is a formatter of that name, its package left out.
     pub(super) fn is_known(class: &str) -> bool {
-        CLASSES.contains(&class)
+        CLASSES.contains(&class) || format_of(class, "MessageFormatter").is_some()
     }
 
     /// Appends to `out` the text of `message`. Of a message that cannot be deserialised nothing is appended.
@@ -140,11 +170,11 @@ impl Formatter {
             self.end_part(out);
         }
         if self.key {
-            self.print(record.key, self.key_deserializer, out)?;
+            self.print_part(message, Part::Key, out)?;
             self.end_part(out);
         }
         if self.value {
-            self.print(record.value, self.value_deserializer, out)?;
+            self.print_part(message, Part::Value, out)?;
             self.end_part(out);
         }
         if out.len() > start {
@@ -157,6 +187,19 @@ impl Formatter {
 
     fn end_part(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.key_separator);
+    }
+
+    fn print_part(
+        &self,
+        message: &Message<'_>,
+        part: Part,
+        out: &mut Vec<u8>,
+    ) -> Result<(), Exception> {
+        match (self.decoding.as_ref().filter(|decoding| decoding.decodes(part)), part) {
+            (Some(decoding), _) => decoding.print(message, part, &self.null_literal, out),
+            (None, Part::Key) => self.print(message.record.key, self.key_deserializer, out),
+            (None, Part::Value) => self.print(message.record.value, self.value_deserializer, out),
+        }
     }
 
     fn print(

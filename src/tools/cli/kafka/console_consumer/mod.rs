@@ -5,16 +5,19 @@ mod deserializer;
 mod formatter;
 mod options;
 mod pieces;
+mod schemas;
 mod share;
 
 use std::io::Write;
 use std::time::{Duration, Instant};
 
 use crate::cli::clients::consumer::{Chunk, Consumer};
+use crate::cli::clients::registry::class_prefix;
 use crate::cli::complain;
 use crate::cli::options::{Exception, Stop, Usage};
 use crate::cli::tool;
 use crate::error::ErrorCode;
+use crate::schema::Format;
 use formatter::Formatter;
 use options::Options;
 use pieces::{Failure, Piece};
@@ -32,9 +35,24 @@ pub(in crate::cli) fn run(args: &[String]) -> i32 {
         Ok(options) => options,
         Err(stop) => return not_started(stop, &USAGE, LOGGER),
     };
-    let (count, code) = tool::run(consume(options));
+    let formatter = match Formatter::with_schemas(&options.formatter, &options.formatting) {
+        Ok(formatter) => formatter,
+        Err(thrown) => return not_started(thrown.into(), &USAGE, LOGGER),
+    };
+    let (count, code) = tool::run(consume(options, &formatter));
     complain(&format!("Processed a total of {count} messages\n"));
     code
+}
+
+/// Runs the tool for records with a schema. The id in each record decides about its format, whichever is named here.
+pub(in crate::cli) fn run_with(format: Format, args: &[String]) -> i32 {
+    let is_named =
+        |arg: &String| arg.trim_start_matches('-').split('=').next() == Some("formatter");
+    if args.iter().any(is_named) {
+        return run(args);
+    }
+    let formatter = format!("--formatter={}MessageFormatter", class_prefix(format));
+    run(&[&[formatter], args].concat())
 }
 
 /// Prints the reason why a consumer did not start. The exit code.
@@ -51,8 +69,7 @@ fn not_started(stop: Stop, usage: &Usage, logger: &str) -> i32 {
 
 /// Prints records until there are enough, none comes in time, or the user interrupts the tool. The number of printed
 /// records, and the exit code.
-async fn consume(options: Options) -> (u64, i32) {
-    let formatter = Formatter::new(&options.formatter, &options.formatting);
+async fn consume(options: Options, formatter: &Formatter) -> (u64, i32) {
     let max = options.max_messages.unwrap_or(u64::MAX);
     let timeout = options.timeout_ms.map(Duration::from_millis);
     let mut consumer = Consumer::new(options.consumer);
@@ -82,9 +99,8 @@ async fn consume(options: Options) -> (u64, i32) {
                 break;
             }
         };
-        let skip = |thrown: &Exception| options.skips_errors && report_skipped(thrown);
-        let (pieces, outcome) = pieces::cut(&chunk, &formatter, max - count, skip);
-        let mut printing = Box::pin(print(&mut consumer, &chunk, pieces, &mut count));
+        let limits = (max - count, options.skips_errors);
+        let mut printing = Box::pin(print(&mut consumer, &chunk, formatter, limits, &mut count));
         let printed = tokio::select! {
             printed = &mut printing => printed,
             signal = &mut interrupt => {
@@ -95,7 +111,7 @@ async fn consume(options: Options) -> (u64, i32) {
             }
         };
         drop(printing);
-        if let Err(end) = printed.and(outcome.map_err(End::from)) {
+        if let Err(end) = printed {
             code = end.report(LOGGER);
             break;
         }
@@ -147,13 +163,18 @@ fn report_skipped(thrown: &Exception) -> bool {
     true
 }
 
-/// Prints the pieces of a chunk as long as the member has its partition, and notes printed records as used.
+/// Prints at most `max` records of a chunk as long as the member has its partition, and notes them as used.
 async fn print(
     consumer: &mut Consumer,
     chunk: &Chunk,
-    pieces: Vec<Piece>,
+    formatter: &Formatter,
+    (max, skips): (u64, bool),
     count: &mut u64,
 ) -> Result<(), End> {
+    let prepared = consumer.run_while_heartbeating(formatter.prepare(chunk, max, skips));
+    prepared.await.map_err(End::Record)?;
+    let skip = |thrown: &Exception| skips && report_skipped(thrown);
+    let (pieces, outcome) = pieces::cut(chunk, formatter, max, skip);
     for Piece { text, records, next, .. } in pieces {
         *count += records.len() as u64;
         if !text.is_empty() {
@@ -168,7 +189,7 @@ async fn print(
             break;
         }
     }
-    Ok(())
+    Ok(outcome?)
 }
 
 /// Waits until `end`, or for ever without one.

@@ -90,7 +90,7 @@ fn parse(args: &[String]) -> Result<(Settings, Options), Stop> {
         (_, true) => AcknowledgeType::Release,
         _ => AcknowledgeType::Accept,
     };
-    let formatter = Formatter::new(&formatter(&given)?, &formatting(&given)?);
+    let formatter = Formatter::with_schemas(&formatter(&given)?, &formatting(&given)?)?;
     let not_negative = |number: Option<i32>| number.and_then(|number| u64::try_from(number).ok());
     let options = Options {
         max_messages: not_negative(given.number("max-messages")?).unwrap_or(u64::MAX),
@@ -169,6 +169,8 @@ async fn print(
             break;
         }
         let most = options.max_messages - *count;
+        let prepared = options.formatter.prepare(acquired, most, options.rejects_errors);
+        consumer.run_while_heartbeating(prepared).await.map_err(End::Record)?;
         let (pieces, outcome) = pieces::cut(acquired, &options.formatter, most, skip);
         for Piece { text, records, skipped, .. } in pieces {
             *count += records.len() as u64;

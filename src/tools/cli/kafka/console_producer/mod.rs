@@ -3,6 +3,7 @@
 mod input;
 mod line;
 mod options;
+mod schemas;
 
 use std::io::IsTerminal;
 use std::time::Duration;
@@ -17,8 +18,10 @@ use crate::cli::complain;
 use crate::cli::options::{Exception, Usage};
 use crate::cli::tool;
 use crate::clock::Clock;
+use crate::schema::Format;
 use line::LineReader;
 use options::Options;
+use schemas::Encoding;
 
 const USAGE: Usage = Usage::new(include_str!("../../usage/console-producer.txt"));
 const CALLBACK: &str = "org.apache.kafka.clients.producer.internals.ErrorLoggingCallback";
@@ -32,8 +35,17 @@ type Lengths = (Option<usize>, Option<usize>);
 
 /// Runs the tool. The process's exit code.
 pub(in crate::cli) fn run(args: &[String]) -> i32 {
+    start(None, args)
+}
+
+/// Runs the tool for records with a schema of this format.
+pub(in crate::cli) fn run_with(format: Format, args: &[String]) -> i32 {
+    start(Some(format), args)
+}
+
+fn start(format: Option<Format>, args: &[String]) -> i32 {
     let options = match options::parse(&USAGE, args) {
-        Ok(options) => options,
+        Ok(options) => Options { format: options.format.or(format), ..options },
         Err(stop) => return tool::stopped(stop, &USAGE, |thrown| failed(&thrown)),
     };
     match tool::run(produce(options)) {
@@ -54,6 +66,10 @@ fn failed(thrown: &Exception) -> i32 {
 /// Sends the input until it ends or the user interrupts the tool. The exit code.
 async fn produce(options: Options) -> Result<i32, Exception> {
     let reader = LineReader::new(&options.reader)?;
+    let encoding = match options.format {
+        Some(format) => Some(Encoding::new(format, &options.topic, &options.reader).await?),
+        None => None,
+    };
     let (blocks, read) = mpsc::channel(BLOCKS_AHEAD);
     std::thread::spawn(move || {
         let stdin = std::io::stdin();
@@ -62,6 +78,7 @@ async fn produce(options: Options) -> Result<i32, Exception> {
     });
     let mut sending = Sending {
         reader,
+        encoding,
         producer: Producer::new(options.producer, &options.topic),
         topic: options.topic,
         sync: options.sync,
@@ -82,6 +99,7 @@ async fn produce(options: Options) -> Result<i32, Exception> {
 
 struct Sending {
     reader: LineReader,
+    encoding: Option<Encoding>,
     producer: Producer<Lengths>,
     topic: String,
     sync: bool,
@@ -112,7 +130,17 @@ impl Sending {
     async fn send(&mut self, block: &[u8]) -> Result<(), Exception> {
         for text in input::lines(block) {
             self.number += 1;
-            let line = self.reader.parse(text, self.number)?;
+            let text = match &self.encoding {
+                Some(_) if text.trim_ascii().is_empty() => continue,
+                Some(_) => text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text),
+                None => text,
+            };
+            let mut line = self.reader.parse(text, self.number)?;
+            let encoded = self.encoding.as_ref().map(|one| one.encode(&line, self.number));
+            let encoded = encoded.transpose()?;
+            if let Some([key, value]) = &encoded {
+                (line.key, line.value) = (key.as_deref(), value.as_deref());
+            }
             let lengths = (line.key.map(<[u8]>::len), line.value.map(<[u8]>::len));
             let record = Record {
                 timestamp: Clock::System.now(),

@@ -1,8 +1,10 @@
 //! The options of `kafka-console-producer`, and the producer's settings that they stand for.
 
 use crate::cli::clients::producer::settings::Settings;
+use crate::cli::clients::registry::format_of;
 use crate::cli::options::{Exception, Given, Stop, Usage};
 use crate::cli::tool::{self, Properties, property};
+use crate::schema::Format;
 
 /// Options with the settings that they stand for. An option goes before a property.
 const OPTIONS: [(&str, &str); 10] = [
@@ -30,6 +32,8 @@ const DEFAULTS: [(&str, &str); 4] = [
 pub(super) struct Options {
     pub(super) topic: String,
     pub(super) reader: Properties,
+    /// The format that `--line-reader` names, if records have a schema.
+    pub(super) format: Option<Format>,
     pub(super) sync: bool,
     pub(super) producer: Settings,
 }
@@ -79,6 +83,7 @@ fn checked(given: &Given) -> Result<Options, Exception> {
     Ok(Options {
         topic: given.value("topic")?.unwrap_or_default().to_owned(),
         reader,
+        format: given.value("line-reader")?.and_then(|class| format_of(class, "MessageReader")),
         sync,
         producer: settings,
     })
