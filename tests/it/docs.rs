@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use crate::tidy::{crates, modules};
 
-const PAGES: [&str; 15] = [
+const PAGES: [&str; 16] = [
     "README.md",
     "CONTRIBUTING.md",
     "ARCHITECTURE.md",
@@ -14,6 +14,7 @@ const PAGES: [&str; 15] = [
     "docs/containers.md",
     "docs/development.md",
     "docs/differences.md",
+    "docs/http.md",
     "docs/install.md",
     "docs/metrics.md",
     "docs/operations.md",

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::fault::Fault;
-use super::groups::{listed, named};
+use super::groups::named;
 use super::topics::offsets;
 use crate::client::Cluster;
 use crate::client::offsets::LATEST;
+use crate::members::listed;
 use crate::types::{Offset, TopicPartition};
 use crate::wire::messages::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup};
 

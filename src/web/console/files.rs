@@ -47,6 +47,7 @@ static FILES: &[File] = files! {
     "/topic.js", SCRIPT, "topic.js";
     "/messages.js", SCRIPT, "messages.js";
     "/record.js", SCRIPT, "record.js";
+    "/schemas.js", SCRIPT, "schemas.js";
     "/groups.js", SCRIPT, "groups.js";
     "/brokers.js", SCRIPT, "brokers.js";
     "/security.js", SCRIPT, "security.js";

@@ -10,12 +10,14 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::fault::{Fault, check};
-use super::records::{Filter, Within, shown};
+use super::records::{Filter, Within, shown, shown_framed};
+use super::schemas::decode;
 use super::stretch::{Direction, Stretch, read};
 use super::topics::{found, offsets};
 use crate::client::Cluster;
 use crate::client::offsets::{EARLIEST, LATEST};
 use crate::client::partitioner::partition_of;
+use crate::local_registry::Schemas;
 use crate::types::{Millis, Offset, PartitionId, TopicPartition};
 use crate::wire::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use crate::wire::records::{BatchBuilder, Record, RecordHeader};
@@ -121,7 +123,12 @@ async fn start(
     Ok((direction, bounds.iter().map(|(one, bounds)| (*one, edge(*one, *bounds))).collect()))
 }
 
-pub(super) async fn search(cluster: &mut Cluster, asked: Search) -> Result<Value, Fault> {
+pub(super) async fn search(
+    cluster: &mut Cluster,
+    asked: Search,
+    schemas: Option<&Schemas>,
+) -> Result<Value, Fault> {
+    let shown = if schemas.is_some() { shown_framed } else { shown };
     let filter = Filter::new(&asked.find, asked.within)?;
     let limit = asked.limit.unwrap_or(50).clamp(1, RECORDS_MAX);
     let bounds = bounds(cluster, &asked).await?;
@@ -158,6 +165,9 @@ pub(super) async fn search(cluster: &mut Cluster, asked: Search) -> Result<Value
         let bounds = bounds.get(partition).copied().unwrap_or_default();
         direction.next(*edge, bounds, 1).is_empty()
     });
+    if let Some(schemas) = schemas {
+        records = decode(schemas, records, LISTED_BYTES).await?;
+    }
     Ok(json!({"records": records, "before": before, "after": after, "over": is_over}))
 }
 
@@ -168,7 +178,12 @@ pub(super) struct Place {
     offset: Offset,
 }
 
-pub(super) async fn whole(cluster: &mut Cluster, asked: &Place) -> Result<Value, Fault> {
+pub(super) async fn whole(
+    cluster: &mut Cluster,
+    asked: &Place,
+    schemas: Option<&Schemas>,
+) -> Result<Value, Fault> {
+    let shown = if schemas.is_some() { shown_framed } else { shown };
     found(cluster, &asked.topic).await?;
     let range = asked.offset..asked.offset.saturating_add(1);
     let mut stretches = vec![Stretch::new(asked.partition, range, Direction::Forth, 1)];
@@ -176,8 +191,11 @@ pub(super) async fn whole(cluster: &mut Cluster, asked: &Place) -> Result<Value,
         |partition, record: &Record<'_>| Some(shown(&asked.topic, partition, record, WHOLE_BYTES));
     let mut budget = BYTES_MAX;
     read(cluster, &asked.topic, &mut stretches, &show, &mut budget).await?;
-    let record = stretches.into_iter().flat_map(Stretch::into_records).next();
-    record.ok_or_else(|| Fault::unknown("There is no record at this offset."))
+    let mut records: Vec<_> = stretches.into_iter().flat_map(Stretch::into_records).collect();
+    if let Some(schemas) = schemas {
+        records = decode(schemas, records, WHOLE_BYTES).await?;
+    }
+    records.pop().ok_or_else(|| Fault::unknown("There is no record at this offset."))
 }
 
 #[derive(Deserialize)]

@@ -36,6 +36,11 @@
 //! | `messages` | `topic`, `from`, [`partition`, `at`, `edges`, `limit`, `find`, `within`] | `records`, edges |
 //! | `message` | `topic`, `partition`, `offset` | the whole record |
 //! | `message-send` | `topic`, [`partition`, `key`, `value`, `headers`] | `partition`, `offset` |
+//! | `schemas` | | `subjects` with their latest versions, null without a registry |
+//! | `subject` | `subject` | its `versions`, the latest first, its `level` and its `mode` |
+//! | `schema` | `subject`, `version`, \[`against`\] | `text`, `references`, `metadata`, `rules`; `lines` of a diff |
+//! | `schema-owners` | `id` | the `versions` that have it |
+//! | `schema-check` | `subject`, `type`, `schema`, \[`references`\] | `compatible`, `reasons`, `lines` |
 //! | `groups` | | `groups` with type, state and coordinator |
 //! | `group` | `group` | its members, and its offsets by partition |
 //! | `group-reset` | `group`, [`topic`, `partition`], `to`, \[`at`\], `apply` | `offsets`: the old and the new ones |
@@ -72,6 +77,7 @@ mod reply;
 mod reset;
 mod rights;
 mod routes;
+mod schemas;
 mod service;
 mod sessions;
 mod stretch;

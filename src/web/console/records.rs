@@ -10,6 +10,9 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::fault::Fault;
+use crate::catalog::Part;
+use crate::local_registry::framed;
+use crate::schema::framing::Frame;
 use crate::types::{OFFSETS_TOPIC, PartitionId, SHARE_TOPIC, TRANSACTION_TOPIC};
 use crate::wire::records::Record;
 use crate::wire::stored::readable;
@@ -18,6 +21,8 @@ use crate::wire::stored::readable;
 const HEADERS_MAX: usize = 200;
 /// The longest name of a header that is shown, in bytes.
 const HEADER_NAME_BYTES_MAX: usize = 200;
+/// The largest key or value that a list decodes by its schema.
+const DECODED_BYTES_MAX: usize = 64 << 10;
 
 /// The part of a record that must have the text.
 #[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Eq)]
@@ -62,6 +67,32 @@ impl Filter {
     }
 }
 
+/// The size of some bytes, and at most `bytes_max` of them.
+pub(super) fn piece(bytes: &[u8], bytes_max: usize) -> Value {
+    json!({"size": bytes.len(), "data": STANDARD.encode(&bytes[..bytes.len().min(bytes_max)])})
+}
+
+/// As [`shown`]. A key or a value that may have a schema also gets all of its bytes, for `schemas::decode`.
+pub(super) fn shown_framed(
+    topic: &str,
+    partition: PartitionId,
+    record: &Record<'_>,
+    bytes_max: usize,
+) -> Value {
+    let mut shown = shown(topic, partition, record, bytes_max);
+    // The keys of the coordinators begin with a 0 too.
+    for part in [Part::Key, Part::Value].into_iter().filter(|_| !topic.starts_with("__")) {
+        if let Some((header, data)) = framed(record, part)
+            && data.len() + header.map_or(0, <[u8]>::len) <= bytes_max.max(DECODED_BYTES_MAX)
+            && Frame::read(header, data).is_ok()
+        {
+            shown[part.name()]["framed"] =
+                json!([header.map(|it| STANDARD.encode(it)), STANDARD.encode(data)]);
+        }
+    }
+    shown
+}
+
 /// A record with at most `bytes_max` of its key, its value and each header.
 pub(super) fn shown(
     topic: &str,
@@ -69,12 +100,7 @@ pub(super) fn shown(
     record: &Record<'_>,
     bytes_max: usize,
 ) -> Value {
-    let piece = |bytes: Option<&[u8]>| {
-        bytes.map(|bytes| {
-            let data = &bytes[..bytes.len().min(bytes_max)];
-            json!({"size": bytes.len(), "data": STANDARD.encode(data)})
-        })
-    };
+    let piece = |bytes: Option<&[u8]>| bytes.map(|bytes| piece(bytes, bytes_max));
     let headers = record.headers.take(HEADERS_MAX);
     json!({
         "partition": partition,

@@ -6,17 +6,22 @@ use serde_json::Value;
 use super::fault::Fault;
 use super::service::Node;
 use super::{
-    cluster as brokers, configs, counters, groups, messages, reset, rights, topics, transactions,
+    cluster as brokers, configs, counters, groups, messages, reset, rights, schemas, topics,
+    transactions,
 };
 use crate::client::Cluster;
+use crate::local_registry::Schemas;
 
-/// Answers a call with the rights of the user that `cluster` is logged in as.
+/// Answers a call with the rights of the user that `cluster` is logged in as. `known` has that user's schemas, if the
+/// cluster has a registry.
 pub(super) async fn answer(
     name: &str,
     cluster: &mut Cluster,
     body: &[u8],
     node: &Node,
+    known: Option<&Schemas>,
 ) -> Result<Value, Fault> {
+    let registry = || known.ok_or_else(|| Fault::unknown("This cluster has no schema registry."));
     match name {
         "cluster" => brokers::describe(cluster, node.id).await,
         "disks" => brokers::disks(cluster).await,
@@ -29,9 +34,14 @@ pub(super) async fn answer(
         "topic-extend" => topics::extend(cluster, read(body)?).await,
         "configs" => configs::describe(cluster, &read(body)?).await,
         "configs-alter" => configs::alter(cluster, read(body)?).await,
-        "messages" => messages::search(cluster, read(body)?).await,
-        "message" => messages::whole(cluster, &read(body)?).await,
+        "messages" => messages::search(cluster, read(body)?, known).await,
+        "message" => messages::whole(cluster, &read(body)?, known).await,
         "message-send" => messages::send(cluster, read(body)?, node.clock.now()).await,
+        "schemas" => schemas::list(known).await,
+        "subject" => schemas::subject(registry()?, read(body)?).await,
+        "schema" => schemas::version(registry()?, read(body)?).await,
+        "schema-owners" => schemas::owners(registry()?, read(body)?).await,
+        "schema-check" => schemas::check(registry()?, read(body)?).await,
         "groups" => groups::list(cluster).await,
         "group" => groups::describe(cluster, &read(body)?).await,
         "group-reset" => reset::reset(cluster, &read(body)?).await,

@@ -15,9 +15,12 @@ use super::guard;
 use super::reply::Reply;
 use super::sessions::{Session, Sessions};
 use super::{files, routes};
-use crate::api::schemas::Registry;
+use crate::api::schemas::{Caller, Registry};
+use crate::catalog::Cache;
 use crate::clock::Clock;
 use crate::http::Head;
+use crate::local_registry::{self, Schemas};
+use crate::principal::Principal;
 use crate::supervision::StatusTree;
 use crate::types::NodeId;
 
@@ -50,6 +53,7 @@ pub(super) struct Service {
     cookie: String,
     has_tls: bool,
     unread_kib: Arc<Semaphore>,
+    parsed_schemas: Cache,
 }
 
 #[derive(Deserialize)]
@@ -68,7 +72,16 @@ impl Service {
         let sessions = Sessions::new(gate.needs_login(), node.clock.monotonic());
         let (cookie, unread_kib) =
             (format!("vltava-console-{port}"), Arc::new(Semaphore::new(UNREAD_KIB_MAX as usize)));
-        Self { gate, node, sessions, names, cookie, has_tls, unread_kib }
+        Self {
+            gate,
+            node,
+            sessions,
+            names,
+            cookie,
+            has_tls,
+            unread_kib,
+            parsed_schemas: Cache::default(),
+        }
     }
 
     /// Room for an answer of this size until its browser has read it; none while others take too much. The longest one
@@ -135,8 +148,9 @@ impl Service {
                 ..Ok(json!({})).into()
             };
         }
+        let schemas = self.schemas(&session, peer);
         let answer = session.with_cluster(&self.gate, async |cluster| {
-            routes::answer(name, cluster, body, &self.node).await
+            routes::answer(name, cluster, body, &self.node, schemas.as_ref()).await
         });
         let answer = match name {
             "counters" => session.counters(&self.node.clock, answer).await,
@@ -147,6 +161,18 @@ impl Service {
             self.sessions.log_out(cookie);
         }
         answer.into()
+    }
+
+    /// The schemas that the user of a session may see; none if the cluster has no registry.
+    fn schemas(&self, session: &Session, peer: IpAddr) -> Option<Schemas> {
+        let registry = self.node.registry.as_ref().filter(|registry| registry.is_used())?;
+        let principal = if session.user.is_empty() {
+            Principal::anonymous()
+        } else {
+            Principal::of(&session.user)
+        };
+        let caller = Caller { principal, address: peer.to_canonical() };
+        Some(local_registry::schemas(registry, &caller, &self.parsed_schemas))
     }
 
     fn describe(&self, session: Option<&Session>) -> Value {

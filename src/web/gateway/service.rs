@@ -14,6 +14,7 @@ use crate::http::{self, Body, Head, Limits, Reply, Stream, Unread, Upload};
 use crate::metrics::Page;
 use crate::principal::Principal;
 use crate::registry::{Answer, Request};
+use crate::rest::Rest;
 use crate::transport::Admission;
 
 const LIMITS: Limits = Limits {
@@ -44,6 +45,7 @@ const TYPES: [&str; 3] = [
 pub(super) struct Service {
     pub(super) spec: GatewaySpec,
     logins: Option<Logins>,
+    rest: Rest,
     bodies: Arc<Semaphore>,
     answers: Arc<Semaphore>,
 }
@@ -58,7 +60,16 @@ struct Peer {
 impl Service {
     pub(super) fn new(spec: GatewaySpec) -> Self {
         let room = || Arc::new(Semaphore::new(ROOM_BYTES));
-        Self { logins: spec.users.clone().map(Logins::new), spec, bodies: room(), answers: room() }
+        let context = spec.registry.context();
+        let rest =
+            Rest::new(spec.registry.clone(), context.config.load_full(), context.clock.clone());
+        Self {
+            logins: spec.users.clone().map(Logins::new),
+            rest,
+            spec,
+            bodies: room(),
+            answers: room(),
+        }
     }
 
     /// Serves a client until it goes, is too slow, or sends something else than HTTP.
@@ -116,10 +127,18 @@ impl Service {
             }
             (None, _) => peer.principal.clone().ok_or("Unauthorized: show a client certificate"),
         };
-        Ok(Caller {
-            principal: principal.map_err(|why| Answer::error(40101, why))?,
-            address: peer.address,
-        })
+        let principal = principal.map_err(|why| Answer::error(40101, why))?;
+        // `schema.registry.allow.anonymous` opens the schemas, never the records.
+        if Rest::serves(&head.path) && principal.as_str() == Principal::anonymous().as_str() {
+            let config = self.spec.registry.context().config.load_full();
+            if self.logins.is_some() || is_secured(&config) {
+                return Err(Answer::error(
+                    40101,
+                    "Unauthorized: records need a user of the cluster",
+                ));
+            }
+        }
+        Ok(Caller { principal, address: peer.address })
     }
 
     /// Refuses the requests that a foreign page makes a browser send. By a name of its own that leads here (DNS
@@ -143,6 +162,10 @@ impl Service {
     }
 
     async fn route(&self, head: &Head, upload: Upload, caller: &Caller) -> Reply {
+        if Rest::serves(&head.path) {
+            let protocol = if self.spec.tls.is_some() { "https" } else { "http" };
+            return self.rest.answer(head, upload, caller, protocol).await;
+        }
         if head.method == "GET" && head.path == "/metrics" {
             let body = Page::from(self.spec.registry.families()).to_text().into_bytes();
             let headers = vec![("Content-Type", "text/plain; version=0.0.4".to_owned())];

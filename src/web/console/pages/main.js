@@ -9,6 +9,7 @@ import * as samples from "./samples.js";
 const PAGES = {
   "": ["Overview", "./overview.js"],
   topics: ["Topics", "./topics.js"],
+  schemas: ["Schemas", "./schemas.js"],
   groups: ["Groups", "./groups.js"],
   brokers: ["Brokers", "./brokers.js"],
   security: ["Security", "./security.js"],

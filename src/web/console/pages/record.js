@@ -1,13 +1,24 @@
 // One record: a row in a list, and all of it below.
 
 import { call } from "./api.js";
-import { fault, h, note } from "./dom.js";
+import { fault, h, link, note } from "./dom.js";
 import { bytes, count, decode, isCut, preview, read, time } from "./format.js";
 import { stringify } from "./json.js";
 
 /** A piece as `show` has it. A missing one looks other than the text "null". */
 function orNull(piece, show) {
   return piece ? show(piece) : h("i", { class: "faint" }, "null");
+}
+
+/** The JSON of a piece that has a schema, unless the reader wants its bytes. */
+function meant(piece, as) {
+  return piece?.schema?.data && (as === "auto" || as === "json") ? piece.schema : piece;
+}
+
+/** The schema of a piece, or why its bytes, which begin like an id, cannot be decoded. */
+function origin({ schema }) {
+  if (schema?.error) return ` · not decoded: ${schema.error}`;
+  return schema && [" · ", link(`schema ${schema.id}`, "schemas", "", schema.id)];
 }
 
 function whole(topic, { partition, offset }) {
@@ -26,7 +37,7 @@ async function download(topic, record, name) {
 /** Everything of a record, as the console gives it for a list or alone. */
 function details(topic, record, as) {
   const place = h("div");
-  const pieces = [record.key, record.value, ...record.headers.map(([, value]) => value)];
+  const pieces = [meant(record.key, as), meant(record.value, as), ...record.headers.map(([, value]) => value)];
   const showAll = async () => {
     try {
       place.replaceWith(details(topic, await whole(topic, record), as));
@@ -37,8 +48,8 @@ function details(topic, record, as) {
   const content = (piece) => h("pre", {}, orNull(piece, () => read(piece, as)), isCut(piece) && "…");
   const part = (title, name) => {
     const onclick = () => download(topic, record, name).catch((error) => note(error.message));
-    const about = record[name] && [bytes(record[name].size), " ", h("button", { class: "link", onclick }, "save")];
-    return [h("h3", {}, title, " ", h("span", { class: "faint" }, about)), content(record[name])];
+    const about = record[name] && [bytes(record[name].size), " ", h("button", { class: "link", onclick }, "save"), origin(record[name])];
+    return [h("h3", {}, title, " ", h("span", { class: "faint" }, about)), content(meant(record[name], as))];
   };
   const hidden = record.headerCount - record.headers.length;
   place.append(...[
@@ -56,7 +67,7 @@ function details(topic, record, as) {
 
 function summary(record, as) {
   if (record.decoded) return [record.decoded.key, record.decoded.value].map((part) => orNull(part, () => stringify(part.data)));
-  return [record.key, record.value].map((piece) => orNull(piece, () => preview(piece, as)));
+  return [record.key, record.value].map((piece) => orNull(piece, () => preview(meant(piece, as), as)));
 }
 
 /** The rows of a record: one that is always there, and one that opens. */

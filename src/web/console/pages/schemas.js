@@ -1,0 +1,141 @@
+// The subjects of the schema registry; for each its versions, their differences, and a check of a new one.
+
+import { call } from "./api.js";
+import { fault, h, later, link, panel, tabs, to } from "./dom.js";
+import { time } from "./format.js";
+import { stringify } from "./json.js";
+import { table } from "./table.js";
+import { pairs } from "./typed.js";
+
+const TYPES = { AVRO: "Avro", PROTOBUF: "Protobuf", JSON: "JSON Schema" };
+/** How many unchanged lines are shown around a change. */
+const CONTEXT = 6;
+
+async function list() {
+  const { subjects } = await call("schemas");
+  if (!subjects) return h("p", {}, "This cluster has no schema registry. ", h("code", {}, "schema.registry.listener"), " turns it on.");
+  const columns = [
+    { title: "Subject", value: (one) => one.subject, show: (one) => link(one.subject, "schemas", one.subject) },
+    { title: "Type", value: (one) => TYPES[one.type] },
+    { title: "Latest version", value: (one) => one.version, number: true },
+    { title: "Id", value: (one) => one.id, show: (one) => String(one.id), number: true },
+  ];
+  return table({ label: "subjects", columns, rows: subjects, empty: "There are no schemas that you may see." });
+}
+
+/** The versions that have the schema of a record. */
+async function owners(id) {
+  const { versions } = await call("schema-owners", { id });
+  const columns = [
+    { title: "Subject", value: (one) => one.subject, show: (one) => link(one.subject, "schemas", one.subject, "versions", one.version) },
+    { title: "Version", value: (one) => one.version, number: true },
+  ];
+  if (versions.length === 1) location.replace(to("schemas", versions[0].subject, "versions", versions[0].version));
+  return table({ label: "versions with this schema", columns, rows: versions, empty: "No subject that you may see has it." });
+}
+
+/** Lines behind their marks. Those far from a change are left out. */
+function difference(lines) {
+  const isChanged = (line) => line[0] !== " ";
+  if (!lines.some(isChanged)) return h("p", { class: "faint" }, "There is no difference.");
+  const isShown = lines.map((_, at) => lines.slice(Math.max(0, at - CONTEXT), at + CONTEXT + 1).some(isChanged));
+  const shown = h("pre", { class: "schema diff", tabindex: 0 });
+  lines.forEach((line, at) => {
+    if (isShown[at]) shown.append(h({ "+": "ins", "-": "del" }[line[0]] ?? "span", {}, line));
+    else if (isShown[at - 1] ?? true) shown.append(h("span", { class: "faint" }, " …"));
+  });
+  return shown;
+}
+
+async function content(subject, { version, id, type }) {
+  const { text, references, metadata, rules } = await call("schema", { subject, version });
+  const used = (one) => h("li", {}, h("code", {}, one.name), ": ",
+    link(`${one.subject}, version ${one.version}`, "schemas", one.subject, "versions", one.version));
+  const extra = (title, value) => value && [h("h3", {}, title), h("pre", { class: "schema" }, stringify(value, 2))];
+  return [
+    h("p", { class: "faint" }, `${TYPES[type]}, id ${id}`),
+    h("pre", { class: "schema", tabindex: 0 }, text),
+    references.length > 0 && [h("h3", {}, "References"), h("ul", {}, references.map(used))],
+    extra("Metadata", metadata),
+    extra("Rules", rules),
+  ].flat();
+}
+
+function changes(subject, versions, { version }) {
+  const others = versions.filter((one) => one.version !== version);
+  if (others.length === 0) return h("p", { class: "faint" }, "This is the only version.");
+  const before = others.find((one) => one.version < version) ?? others.at(-1);
+  const options = others.map((one) => h("option", { value: one.version }, `version ${one.version}`));
+  const against = h("select", { value: before.version, onchange: () => place.again() }, options);
+  const place = later(async () => difference((await call("schema", { subject, version, against: Number(against.value) })).lines));
+  return [h("div", { class: "bar" }, h("label", {}, "Compared with", against)), place];
+}
+
+function history(subject, versions, number) {
+  const chosen = number ? versions.find((one) => String(one.version) === number) : versions.find((one) => !one.deleted) ?? versions[0];
+  const name = (one) => h("a", { href: to("schemas", subject, "versions", one.version), "aria-current": one === chosen && "true" }, `Version ${one.version}`);
+  const columns = [
+    { title: "Version", value: (one) => one.version, show: name },
+    { title: "Id", value: (one) => one.id, show: (one) => String(one.id), number: true },
+    { title: "Type", value: (one) => TYPES[one.type] },
+    { title: "Registered", value: (one) => one.time, show: (one) => time(one.time) },
+    { title: "State", value: (one) => one.deleted, show: (one) => (one.deleted ? h("span", { class: "tag warn" }, "deleted") : "live") },
+  ];
+  const all = panel("", table({ label: `versions of ${subject}`, columns, rows: versions, down: true, perPage: 10 }));
+  if (!chosen) return [all, fault(new Error(`There is no version ${number} among these.`))];
+  return [all, h("div", { class: "pair" },
+    panel(`Version ${chosen.version}`, later(() => content(subject, chosen))),
+    panel("Changes", changes(subject, versions, chosen)))];
+}
+
+/** A reference from its name and `SUBJECT:VERSION`. A subject may have colons of its own. */
+function reference([name, target]) {
+  const [, subject, version] = target.trim().match(/^(.*?)(?::(\d+))?$/s);
+  return { name, subject, version: version ? Number(version) : -1 };
+}
+
+async function check(subject, versions) {
+  const latest = versions.find((one) => !one.deleted) ?? versions[0];
+  const known = await call("schema", { subject, version: latest.version });
+  const type = h("select", { value: latest.type }, Object.entries(TYPES).map(([value, title]) => h("option", { value }, title)));
+  const text = h("textarea", { class: "mono", rows: 20, spellcheck: "false", value: known.text });
+  const used = known.references.map((one) => `${one.name}=${one.subject}:${one.version}`).join("\n");
+  const references = h("textarea", { class: "mono", rows: 2, spellcheck: "false", value: used });
+  const verdict = h("div", { role: "status" }, h("p", { class: "faint" }, "Change the schema, and check it. Nothing is registered."));
+  const onsubmit = async (event) => {
+    event.preventDefault();
+    try {
+      const draft = { subject, type: type.value, schema: text.value, references: pairs(references.value).map(reference) };
+      const { compatible, reasons, lines } = await call("schema-check", draft);
+      verdict.replaceChildren(h("div", {},
+        h("p", {}, h("span", { class: `tag ${compatible ? "good" : "bad"}` }, compatible ? "compatible" : "not compatible")),
+        h("ul", { class: "reasons" }, reasons.map((reason) => h("li", {}, reason))),
+        lines && difference(lines)));
+    } catch (error) {
+      verdict.replaceChildren(fault(error));
+    }
+  };
+  const form = h("form", { class: "fields", onsubmit },
+    h("label", {}, "Type", type),
+    h("label", {}, "Schema", text),
+    h("label", {}, "References", references, h("small", {}, "One a line, such as money.proto=money:2")),
+    h("div", {}, h("button", { class: "main" }, "Check")));
+  return h("div", { class: "pair" }, panel("New version", form), panel("Result", verdict));
+}
+
+async function one(subject, tab, number) {
+  const { versions, level, mode } = await call("subject", { subject });
+  const settings = [level && `Compatibility: ${level}`, mode && `Mode: ${mode}`].filter(Boolean).join(" · ");
+  return [
+    h("p", { class: "faint" }, settings),
+    tabs([["versions", "Versions"], ["check", "Check a new version"]], tab, "schemas", subject),
+    tab === "check" ? await check(subject, versions) : history(subject, versions, number),
+  ].flat();
+}
+
+/** The address is `SUBJECT/TAB/VERSION`, or an empty subject and the id of a schema. */
+export async function show(main, [subject, tab, number]) {
+  const place = later(() => (subject ? one(subject, tab ?? "versions", number) : tab ? owners(tab) : list()));
+  main.append(h("h1", {}, subject || (tab ? `Schema ${tab}` : "Schemas")), subject ? place : panel("", place));
+  return place.ready;
+}

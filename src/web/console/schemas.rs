@@ -1,0 +1,226 @@
+//! Schemas for the pages: subjects with their versions, differences, checks, and records decoded by their schemas.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::fault::Fault;
+use super::records::piece;
+use crate::catalog::{
+    Readers, Refusal, Source as _, Style, diff, escaped, id_text, referred_subject,
+};
+use crate::local_registry::Schemas;
+use crate::schema::framing::Frame;
+
+/// How many entries of a list are asked for at once, and the most that a page gets.
+const PAGE: usize = 1_000;
+const LISTED_MAX: usize = 100_000;
+/// How many versions of a subject are listed: the latest ones.
+const VERSIONS_MAX: usize = 500;
+
+impl From<Refusal> for Fault {
+    fn from(refusal: Refusal) -> Self {
+        // The status 401 would end the session.
+        let status = if refusal.status == 401 { 403 } else { refusal.status };
+        Self { status, code: "REGISTRY", message: refusal.message }
+    }
+}
+
+async fn get(schemas: &Schemas, target: &str) -> Result<Value, Refusal> {
+    schemas.source.call("GET", target, None).await
+}
+
+/// A whole list, of whose entries `keep` makes the part that the page needs. `target` has a query.
+async fn all(
+    schemas: &Schemas,
+    target: &str,
+    keep: fn(Value) -> Value,
+) -> Result<Vec<Value>, Refusal> {
+    let mut all = Vec::new();
+    while all.len() < LISTED_MAX {
+        match get(schemas, &format!("{target}&offset={}&limit={PAGE}", all.len())).await? {
+            Value::Array(page) if !page.is_empty() => all.extend(page.into_iter().map(keep)),
+            _ => break,
+        }
+    }
+    Ok(all)
+}
+
+fn summary(described: Value) -> Value {
+    json!({
+        "subject": described["subject"],
+        "version": described["version"],
+        "id": described["id"],
+        "type": described["schemaType"].as_str().unwrap_or("AVRO"),
+        "time": described["ts"],
+        "deleted": described["deleted"] == true,
+    })
+}
+
+/// The latest version of each subject; null without a registry.
+pub(super) async fn list(schemas: Option<&Schemas>) -> Result<Value, Fault> {
+    let Some(schemas) = schemas else { return Ok(json!({"subjects": null})) };
+    Ok(
+        json!({"subjects": all(schemas, "/schemas?subjectPrefix=%3A%2A%3A&latestOnly=true", summary).await?}),
+    )
+}
+
+#[derive(Deserialize)]
+pub(super) struct Named {
+    subject: String,
+}
+
+pub(super) async fn subject(schemas: &Schemas, asked: Named) -> Result<Value, Fault> {
+    let name = escaped(&asked.subject);
+    let numbers =
+        all(schemas, &format!("/subjects/{name}/versions?deleted=true"), |number| number).await?;
+    let mut versions = Vec::new();
+    for number in numbers.iter().rev().take(VERSIONS_MAX).filter_map(Value::as_i64) {
+        versions.push(summary(schemas.version(&asked.subject, number).await?));
+    }
+    // Not everybody may see these, and the rest is useful without them.
+    let config =
+        get(schemas, &format!("/config/{name}?defaultToGlobal=true")).await.unwrap_or_default();
+    let mode =
+        get(schemas, &format!("/mode/{name}?defaultToGlobal=true")).await.unwrap_or_default();
+    Ok(json!({"versions": versions, "level": config["compatibilityLevel"], "mode": mode["mode"]}))
+}
+
+#[derive(Deserialize)]
+pub(super) struct Version {
+    subject: String,
+    version: i64,
+    /// The version to compare with.
+    against: Option<i64>,
+}
+
+pub(super) async fn version(schemas: &Schemas, asked: Version) -> Result<Value, Fault> {
+    let described = schemas.version(&asked.subject, asked.version).await?;
+    let old = match asked.against {
+        Some(against) => Some(schemas.version(&asked.subject, against).await?),
+        None => None,
+    };
+    let showing = move || {
+        let references = described["references"].as_array().into_iter().flatten().map(|one| {
+            let subject =
+                referred_subject(&asked.subject, one["subject"].as_str().unwrap_or_default());
+            json!({"name": one["name"], "subject": subject, "version": one["version"]})
+        });
+        json!({
+            "text": diff::readable(&described),
+            "references": references.collect::<Value>(),
+            "metadata": described["metadata"],
+            "rules": described["ruleSet"],
+            "lines": old.map(|old| lines(&old, &described)),
+        })
+    };
+    Ok(schemas.source.compute(showing).await?)
+}
+
+/// Each line of two schemas, behind its mark in a unified diff.
+fn lines(old: &Value, new: &Value) -> Value {
+    diff::between(old, new)
+        .into_iter()
+        .map(|(change, line)| format!("{}{line}", change.mark()))
+        .collect()
+}
+
+#[derive(Deserialize)]
+pub(super) struct Id {
+    id: String,
+}
+
+/// The versions that have the schema of an id or a guid.
+pub(super) async fn owners(schemas: &Schemas, asked: Id) -> Result<Value, Fault> {
+    let (id, context) = match asked.id.parse::<i32>() {
+        Ok(id) => (json!(id), String::new()),
+        Err(_) => {
+            let mut ids =
+                get(schemas, &format!("/schemas/guids/{}/ids", escaped(&asked.id))).await?;
+            let first = ids.get_mut(0).map(Value::take).unwrap_or_default();
+            (
+                first["id"].clone(),
+                format!(
+                    "&subject={}",
+                    escaped(&format!(":{}:", first["context"].as_str().unwrap_or(".")))
+                ),
+            )
+        }
+    };
+    Ok(
+        json!({"versions": get(schemas, &format!("/schemas/ids/{id}/versions?deleted=true{context}")).await?}),
+    )
+}
+
+#[derive(Deserialize)]
+pub(super) struct Draft {
+    subject: String,
+    r#type: String,
+    schema: String,
+    #[serde(default)]
+    references: Vec<Value>,
+}
+
+/// Whether the subject would take a schema. Nothing is registered.
+pub(super) async fn check(schemas: &Schemas, asked: Draft) -> Result<Value, Fault> {
+    let mut draft =
+        json!({"schema": asked.schema, "schemaType": asked.r#type, "references": asked.references});
+    let target =
+        format!("/compatibility/subjects/{}/versions?verbose=true", escaped(&asked.subject));
+    let answer = schemas.source.call("POST", &target, Some(&draft)).await?;
+    let lines = match schemas.version(&asked.subject, -1).await {
+        Ok(latest) => {
+            // A new version keeps them unless it has its own.
+            (draft["metadata"], draft["ruleSet"]) =
+                (latest["metadata"].clone(), latest["ruleSet"].clone());
+            Some(schemas.source.compute(move || lines(&latest, &draft)).await?)
+        }
+        Err(_) => None,
+    };
+    Ok(
+        json!({"compatible": answer["is_compatible"], "reasons": diff::reasons(&answer), "lines": lines}),
+    )
+}
+
+/// The bytes that `records::shown` has left in a key or a value for [`decode`]: the header with the id, and the data.
+fn take_framed(piece: &mut Value) -> Option<(Option<Vec<u8>>, Vec<u8>)> {
+    let framed = piece.as_object_mut()?.remove("framed")?;
+    let bytes = |at: usize| STANDARD.decode(framed[at].as_str()?).ok();
+    Some((bytes(0), bytes(1)?))
+}
+
+/// Gives keys and values with a schema the field `schema`: their JSON as a piece of at most `bytes_max`, or an error.
+pub(super) async fn decode(
+    schemas: &Schemas,
+    mut records: Vec<Value>,
+    bytes_max: usize,
+) -> Result<Vec<Value>, Fault> {
+    let (mut readers, mut work) = (Readers::default(), Vec::new());
+    for (at, record) in records.iter_mut().enumerate() {
+        for part in ["key", "value"] {
+            let Some((header, data)) = record.get_mut(part).and_then(take_framed) else { continue };
+            if let Ok(frame) = Frame::read(header.as_deref(), &data) {
+                // The decoding reports a schema that is missing.
+                let _ = readers.learn(schemas, frame.id).await;
+                work.push((at, part, header, data));
+            }
+        }
+    }
+    let decoding = move || {
+        for (at, part, header, data) in work {
+            records[at][part]["schema"] =
+                match readers.decode(header.as_deref(), &data, Style::Readable) {
+                    Ok(decoded) => {
+                        let mut shown = piece(decoded.value.to_string().as_bytes(), bytes_max);
+                        (shown["id"], shown["type"]) =
+                            (id_text(decoded.id).into(), decoded.format.name().into());
+                        shown
+                    }
+                    Err(why) => json!({"error": why.message}),
+                };
+        }
+        records
+    };
+    Ok(schemas.source.compute(decoding).await?)
+}

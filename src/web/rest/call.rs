@@ -1,0 +1,204 @@
+//! One call with its path, parameters and body, and its answer.
+
+use std::rc::Rc;
+use std::str::FromStr;
+use std::time::Duration;
+
+use serde::Deserialize;
+use serde_json::Value;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
+
+use super::Shared;
+use super::clients::Lease;
+use super::failure::Failure;
+use super::room::{BODY_MAX, Rooms};
+use crate::api::schemas::Caller;
+use crate::http::{Body, Head, Peer, Reply, unescaped};
+
+/// The media types of version 3 and of version 2.
+const JSON: &str = "application/json";
+const V2: &str = "application/vnd.kafka.v2+json";
+/// How long a stream of records may last. The user's log-in is checked only at its start.
+pub(super) const STREAM_MAX: Duration = Duration::from_secs(3_600);
+/// The byte order mark that some editors put before JSON.
+pub(super) const BOM: &[u8] = "\u{feff}".as_bytes();
+
+/// See the module.
+pub(super) struct Call<'a> {
+    pub(super) shared: &'a Rc<Shared>,
+    pub(super) head: &'a Head,
+    pub(super) peer: Peer,
+    pub(super) caller: &'a Caller,
+    pub(super) base_url: &'a str,
+    pub(super) body: Vec<u8>,
+}
+
+impl<'a> Call<'a> {
+    /// A call whose body is not read yet.
+    pub(super) const fn new(
+        shared: &'a Rc<Shared>,
+        head: &'a Head,
+        peer: Peer,
+        caller: &'a Caller,
+        base_url: &'a str,
+    ) -> Self {
+        Self { shared, head, peer, caller, base_url, body: Vec::new() }
+    }
+
+    pub(super) fn method(&self) -> &'a str {
+        if self.head.method == "HEAD" { "GET" } else { &self.head.method }
+    }
+
+    /// The parts of the path, without their escapes.
+    pub(super) fn segments(&self) -> Vec<String> {
+        self.head.path.trim_matches('/').split('/').map(unescaped).collect()
+    }
+
+    /// The media type of the answer, unless that has its own.
+    pub(super) fn media_type(&self) -> &'static str {
+        let is_v3 = self.head.path.starts_with("/v3") || self.head.path.starts_with("/kafka");
+        if is_v3 || self.head.header("Accept") == Some(JSON) { JSON } else { V2 }
+    }
+
+    /// The media type of the body, without its parameters.
+    pub(super) fn content_type(&self) -> Option<String> {
+        Some(self.head.header("Content-Type")?.split(';').next()?.trim().to_ascii_lowercase())
+    }
+
+    /// Refuses the requests that a page of another site can have a browser send without an `Origin`: those for an
+    /// image, which would take a consumer's records, and in old browsers those of a form.
+    pub(super) fn check_browser(&self) -> Result<(), Failure> {
+        let is_foreign =
+            matches!(self.head.header("Sec-Fetch-Site"), Some("cross-site" | "same-site"));
+        if is_foreign && self.head.header("Origin").is_none() {
+            return Err(Failure::new(Failure::DENIED, "A page of another site may not ask this."));
+        }
+        match self
+            .content_type()
+            .filter(|name| !name.ends_with("json") && name != "application/octet-stream")
+        {
+            Some(name)
+                if self.head.header("Content-Length") != Some("0") && self.method() != "GET" =>
+            {
+                Err(Failure::new(
+                    415,
+                    format!("The Content-Type must be {JSON} or one of Kafka's, not {name}."),
+                ))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The query as it was sent.
+    pub(super) fn query(&self) -> String {
+        self.head.target().split_once('?').map(|(_, query)| query.to_owned()).unwrap_or_default()
+    }
+
+    /// A parameter of the query, unless it is missing or empty.
+    pub(super) fn parameter(&self, name: &str) -> Option<String> {
+        let value = self.head.parameter(name).filter(|value| !value.is_empty())?;
+        Some(unescaped(&value.replace('+', " ")))
+    }
+
+    /// The body, or none if it is empty.
+    pub(super) fn optional<'b, T: Deserialize<'b>>(&'b self) -> Result<Option<T>, Failure> {
+        let body = self.body.strip_prefix(BOM).unwrap_or(&self.body);
+        if body.trim_ascii().is_empty() { Ok(None) } else { from_json(body) }
+    }
+
+    /// The body.
+    pub(super) fn read<'b, T: Deserialize<'b>>(&'b self) -> Result<T, Failure> {
+        self.optional()?.ok_or_else(no_body)
+    }
+
+    /// Connections to the cluster in the name of the user.
+    pub(super) async fn client(&self) -> Result<Lease, Failure> {
+        self.shared.clients.lease(self.caller).await
+    }
+}
+
+pub(super) fn no_body() -> Failure {
+    Failure::new(422, "The request needs a body.")
+}
+
+pub(super) fn from_json<'a, T: Deserialize<'a>>(json: &'a [u8]) -> Result<T, Failure> {
+    serde_json::from_slice(json)
+        .map_err(|error| Failure::wrong(format!("The JSON is wrong: {error}")))
+}
+
+/// A number in a path or a query.
+pub(super) fn number<N: FromStr>(text: &str) -> Result<N, Failure> {
+    text.parse().map_err(|_| Failure::wrong(format!("{text} is not a whole number.")))
+}
+
+enum Content {
+    Whole(Vec<u8>),
+    Pieces(mpsc::Receiver<Vec<u8>>),
+}
+
+/// The answer to a call.
+pub(super) struct Answer {
+    status: u16,
+    content: Content,
+    pub(super) media_type: Option<&'static str>,
+    /// Is told when the last byte has left, and dropped if it never does.
+    pub(super) sent: Option<oneshot::Sender<()>>,
+}
+
+impl Answer {
+    pub(super) const fn new(status: u16, body: Vec<u8>) -> Self {
+        Self { status, content: Content::Whole(body), media_type: None, sent: None }
+    }
+
+    pub(super) fn json(status: u16, body: &Value) -> Self {
+        Self::new(status, body.to_string().into_bytes())
+    }
+
+    /// The answer without content.
+    pub(super) const fn done() -> Self {
+        Self::new(204, Vec::new())
+    }
+
+    pub(super) const fn streamed(pieces: mpsc::Receiver<Vec<u8>>) -> Self {
+        Self { status: 200, content: Content::Pieces(pieces), media_type: None, sent: None }
+    }
+
+    pub(super) fn into_reply(self, usual_type: &'static str, rooms: &Rooms) -> Reply {
+        let mut room = rooms.empty();
+        let (body, time_max) = match self.content {
+            Content::Pieces(pieces) => (Body::streamed(pieces), STREAM_MAX + 3 * BODY_MAX),
+            Content::Whole(body) => match room.grow_to(body.len()) {
+                Ok(()) => (Body::whole(body).holding(room), BODY_MAX),
+                Err(failure) => return Self::from(failure).into_reply(usual_type, rooms),
+            },
+        };
+        let headers = [
+            ("Content-Type", self.media_type.unwrap_or(usual_type)),
+            ("Cache-Control", "no-store"),
+            ("X-Content-Type-Options", "nosniff"),
+        ];
+        Reply {
+            status: self.status,
+            headers: headers.map(|(name, value)| (name, value.to_owned())).into(),
+            body: match self.sent {
+                Some(sent) => body.reporting(sent),
+                None => body,
+            },
+            deadline: Instant::now() + time_max,
+            patience: Duration::ZERO,
+        }
+    }
+}
+
+impl From<Value> for Answer {
+    fn from(body: Value) -> Self {
+        Self::json(200, &body)
+    }
+}
+
+impl From<Failure> for Answer {
+    fn from(failure: Failure) -> Self {
+        Self::json(failure.status(), &failure.to_json())
+    }
+}

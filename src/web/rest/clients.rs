@@ -1,0 +1,110 @@
+//! The users' connections to the cluster, kept between calls.
+//!
+//! A broker enforces a quota by pausing a connection. So a user's calls share a few connections, and wait for them.
+
+use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::failure::Failure;
+use super::producer::Producer;
+use crate::api::schemas::{Caller, Registry};
+use crate::client::Cluster;
+
+/// The client id of all requests, for quotas and logs.
+pub(super) const CLIENT_ID: &str = "rest";
+/// How many calls of one user at one address work at once; more wait for [`PLACE_WAIT`].
+const CALLS_MAX: usize = 8;
+const PLACE_WAIT: Duration = Duration::from_secs(30);
+/// How many users and addresses keep their connections, and for how long after their last call.
+const USERS_MAX: usize = 128;
+const IDLE_MAX: Duration = Duration::from_secs(120);
+
+/// The connections of one user at one address.
+struct User {
+    idle: RefCell<Vec<(Cluster, Producer)>>,
+    places: Arc<Semaphore>,
+    used: Cell<Instant>,
+}
+
+/// See the module.
+pub(super) struct Clients {
+    registry: Registry,
+    users: RefCell<HashMap<(String, bool, IpAddr), Rc<User>>>,
+}
+
+/// Connections that one call has for itself. They go back when it is dropped.
+pub(super) struct Lease {
+    client: Option<(Cluster, Producer)>,
+    user: Rc<User>,
+    _place: OwnedSemaphorePermit,
+}
+
+impl Clients {
+    /// Starts the task that closes idle connections. It ends with the clients.
+    pub(super) fn start(registry: Registry) -> Rc<Self> {
+        let clients = Rc::new(Self { registry, users: RefCell::default() });
+        let watched = Rc::downgrade(&clients);
+        actix_rt::spawn(async move {
+            loop {
+                sleep(IDLE_MAX / 4).await;
+                let Some(clients) = watched.upgrade() else { return };
+                let is_kept = |user: &Rc<User>| {
+                    Rc::strong_count(user) > 1 || user.used.get().elapsed() < IDLE_MAX
+                };
+                clients.users.borrow_mut().retain(|_, user| is_kept(user));
+            }
+        });
+        clients
+    }
+
+    pub(super) async fn lease(&self, caller: &Caller) -> Result<Lease, Failure> {
+        let user = self.user(caller);
+        let place = timeout(PLACE_WAIT, user.places.clone().acquire_owned()).await;
+        let place = place.ok().and_then(Result::ok).ok_or_else(Failure::busy)?;
+        let known = user.idle.borrow_mut().pop();
+        let new = || (self.registry.cluster(caller, CLIENT_ID.to_owned()), Producer::new());
+        Ok(Lease { client: Some(known.unwrap_or_else(new)), user, _place: place })
+    }
+
+    fn user(&self, caller: &Caller) -> Rc<User> {
+        let key =
+            (caller.principal.as_str().to_owned(), caller.principal.is_by_token(), caller.address);
+        let mut users = self.users.borrow_mut();
+        if users.len() >= USERS_MAX && !users.contains_key(&key) {
+            // Users with calls under way stay. The listener's limit of connections bounds them.
+            let idle = users.iter().filter(|(_, user)| Rc::strong_count(user) == 1);
+            let idlest = idle.min_by_key(|(_, user)| user.used.get()).map(|(key, _)| key.clone());
+            idlest.and_then(|key| users.remove(&key));
+        }
+        let new = || {
+            let places = Arc::new(Semaphore::new(CALLS_MAX));
+            Rc::new(User { idle: RefCell::default(), places, used: Cell::new(Instant::now()) })
+        };
+        users.entry(key).or_insert_with(new).clone()
+    }
+}
+
+impl Lease {
+    /// The cluster, and the state of the producer that writes to it.
+    pub(super) const fn parts(&mut self) -> &mut (Cluster, Producer) {
+        self.client.as_mut().expect("only the drop takes them")
+    }
+
+    pub(super) const fn cluster(&mut self) -> &mut Cluster {
+        &mut self.parts().0
+    }
+}
+
+impl Drop for Lease {
+    fn drop(&mut self) {
+        self.user.used.set(Instant::now());
+        self.user.idle.borrow_mut().extend(self.client.take());
+    }
+}

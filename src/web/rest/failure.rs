@@ -1,0 +1,139 @@
+//! The error of a call or of one record, with Confluent's codes. Pure.
+
+use serde_json::{Value, json};
+
+use crate::catalog::Refusal;
+use crate::client::ClientError;
+use crate::client::consumer::ConsumerError;
+use crate::error::ErrorCode;
+
+/// Longer messages are cut: they may quote the request.
+const MESSAGE_BYTES_MAX: usize = 1_000;
+
+/// See the module.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Failure {
+    /// An HTTP status, perhaps with two more digits.
+    pub(super) code: u32,
+    pub(super) message: String,
+}
+
+impl Failure {
+    pub(super) const DENIED: u32 = 40301;
+    pub(super) const NO_TOPIC: u32 = 40403;
+
+    pub(super) fn new(code: u32, message: impl AsRef<str>) -> Self {
+        let message = message.as_ref();
+        let is_end = |at: &usize| message.is_char_boundary(*at);
+        let end = (0..=message.len().min(MESSAGE_BYTES_MAX)).rfind(is_end).unwrap_or(0);
+        let dots = if end < message.len() { "…" } else { "" };
+        Self { code, message: format!("{}{dots}", &message[..end]) }
+    }
+
+    /// The request makes no sense.
+    pub(super) fn wrong(message: impl AsRef<str>) -> Self {
+        Self::new(400, message)
+    }
+
+    /// There is no such thing.
+    pub(super) fn missing(thing: impl AsRef<str>) -> Self {
+        Self::new(404, format!("{} cannot be found.", thing.as_ref()))
+    }
+
+    pub(super) fn no_route() -> Self {
+        Self::new(404, "There is no route with this method and this path.")
+    }
+
+    /// The same request may succeed later.
+    pub(super) fn passing(message: impl AsRef<str>) -> Self {
+        Self::new(50003, message)
+    }
+
+    /// Too much is asked at once.
+    pub(super) fn busy() -> Self {
+        Self::new(429, "The broker has too many calls to answer. Try again.")
+    }
+
+    pub(super) fn status(&self) -> u16 {
+        let status = if self.code < 1_000 { self.code } else { self.code / 100 };
+        u16::try_from(status).unwrap_or(500)
+    }
+
+    pub(super) fn to_json(&self) -> Value {
+        json!({"error_code": self.code, "message": self.message})
+    }
+}
+
+impl From<ClientError> for Failure {
+    fn from(error: ClientError) -> Self {
+        use ErrorCode as Code;
+        let code = match error.code() {
+            Some(
+                Code::TopicAuthorizationFailed
+                | Code::GroupAuthorizationFailed
+                | Code::ClusterAuthorizationFailed,
+            ) => Self::DENIED,
+            Some(Code::UnknownTopicOrPartition) => Self::NO_TOPIC,
+            Some(Code::GroupIdNotFound) => 404,
+            Some(Code::MessageTooLarge | Code::RecordListTooLarge) => 413,
+            Some(Code::ThrottlingQuotaExceeded) => 429,
+            Some(Code::UnknownMemberId | Code::IllegalGeneration | Code::RebalanceInProgress) => {
+                40903
+            }
+            Some(Code::UnknownServerError) => 50002,
+            Some(code) if !code.is_retriable() => 40002,
+            _ => 50003,
+        };
+        Self::new(code, error.to_string())
+    }
+}
+
+impl From<ConsumerError> for Failure {
+    fn from(error: ConsumerError) -> Self {
+        match error {
+            ConsumerError::Client(error) => error.into(),
+            ConsumerError::InvalidTopic(_) | ConsumerError::Pattern(_) => {
+                Self::new(40002, error.to_string())
+            }
+            _ => Self::new(40903, error.to_string()),
+        }
+    }
+}
+
+impl From<Refusal> for Failure {
+    fn from(refusal: Refusal) -> Self {
+        match refusal.status {
+            401 | 403 => Self::new(Self::DENIED, refusal.message),
+            500.. => Self::passing(refusal.message),
+            _ => Self::new(42207, format!("There is no schema to write with: {refusal}")),
+        }
+    }
+}
+
+/// The failure of a code in a response, unless it is 0.
+pub(super) fn check(code: i16, message: Option<String>) -> Result<(), Failure> {
+    Ok(ClientError::check(code, message.filter(|message| !message.is_empty()))?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_of_kafka_have_confluents_codes() {
+        let of = |code: ErrorCode| {
+            check(code.code(), None).map_err(|failure| (failure.status(), failure.code))
+        };
+        assert_eq!(of(ErrorCode::None), Ok(()));
+        assert_eq!(of(ErrorCode::TopicAuthorizationFailed), Err((403, 40301)));
+        assert_eq!(of(ErrorCode::TopicAlreadyExists), Err((400, 40002)));
+        assert_eq!(of(ErrorCode::MessageTooLarge), Err((413, 413)));
+        assert_eq!(of(ErrorCode::NotEnoughReplicas), Err((500, 50003)));
+    }
+
+    #[test]
+    fn a_long_message_is_cut_between_letters() {
+        let message = Failure::wrong(format!("a{}", "ž".repeat(MESSAGE_BYTES_MAX))).message;
+        assert!(message.ends_with("ž…") && message.len() < MESSAGE_BYTES_MAX + 4);
+    }
+}

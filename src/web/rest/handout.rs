@@ -1,0 +1,200 @@
+//! Fetched chunks as the JSON of one answer to a consumer, and how far that answer reaches in each.
+//!
+//! A record that cannot be read ends the answer before it. It is the error of the next one, and is never skipped.
+
+use std::ops::ControlFlow;
+
+use base64::Engine;
+use serde_json::json;
+use serde_json::value::RawValue;
+
+use super::failure::Failure;
+use super::payload::{BASE64, Embedded};
+use crate::catalog::{Part, Readers, Refusal, Source as _, Style};
+use crate::client::consumer::Chunk;
+use crate::local_registry::{Schemas, framed};
+use crate::schema::framing::{Frame, SchemaId};
+use crate::types::Offset;
+use crate::wire::records::Record;
+
+/// The most that a batch may unpack to.
+const UNPACKED_BYTES_MAX: usize = 64 << 20;
+/// How many schemas the records of one answer may have.
+const SCHEMAS_MAX: usize = 64;
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(super) struct Handout {
+    /// The records with commas between them; empty without any.
+    pub(super) records: Vec<u8>,
+    /// For the first chunks, the offset behind all that is used of each.
+    pub(super) ends: Vec<Offset>,
+    /// The error of the record behind these.
+    pub(super) stop: Option<Failure>,
+}
+
+/// The records of `chunks` that fit into `bytes_max`, and at least one.
+pub(super) async fn make(
+    schemas: &Schemas,
+    chunks: Vec<Chunk>,
+    form: Embedded,
+    bytes_max: usize,
+) -> Result<Handout, Failure> {
+    let mut readers = Readers::default();
+    if matches!(form, Embedded::Schema(_)) {
+        let chunks = chunks.clone();
+        for id in schemas.source.compute(move || ids(&chunks, bytes_max)).await? {
+            if readers.learn(schemas, id).await.is_err() {
+                break;
+            }
+        }
+    }
+    Ok(schemas.source.compute(move || write(&chunks, form, &readers, bytes_max)).await?)
+}
+
+/// The ids of the first schemas that the records name, in their order.
+fn ids(chunks: &[Chunk], bytes_max: usize) -> Vec<SchemaId> {
+    let (mut ids, mut bytes) = (Vec::new(), 0);
+    for chunk in chunks {
+        // The writing meets a damaged chunk too, and reports it.
+        let _ = chunk.records_within(UNPACKED_BYTES_MAX, |_, record| {
+            let parts =
+                [Part::Key, Part::Value].into_iter().filter_map(|part| framed(record, part));
+            for frame in parts.filter_map(|(header, data)| Frame::read(header, data).ok()) {
+                if !ids.contains(&frame.id) {
+                    ids.push(frame.id);
+                }
+            }
+            bytes += record.size_in_bytes;
+            if ids.len() >= SCHEMAS_MAX || bytes > bytes_max {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
+            }
+        });
+        if ids.len() >= SCHEMAS_MAX || bytes > bytes_max {
+            break;
+        }
+    }
+    ids
+}
+
+fn write(chunks: &[Chunk], form: Embedded, readers: &Readers, bytes_max: usize) -> Handout {
+    let mut handout = Handout::default();
+    for chunk in chunks {
+        let (place, topic) = (&chunk.place, json!(chunk.place.topic));
+        let (mut end, mut is_cut) = (chunk.position, false);
+        let read = chunk.records_within(UNPACKED_BYTES_MAX, |_, record| {
+            let (partition, offset) = (place.partition, record.offset);
+            let part = |part| content(record, part, form, readers).map_err(|why| unreadable(chunk, part, offset, &why));
+            let text = part(Part::Key).and_then(|key| {
+                let value = part(Part::Value)?;
+                Ok(format!(r#"{{"topic":{topic},"key":{key},"value":{value},"partition":{partition},"offset":{offset}}}"#))
+            });
+            match text {
+                Ok(text) if handout.records.is_empty() => handout.records = text.into_bytes(),
+                Ok(text) if handout.records.len() + text.len() < bytes_max => {
+                    handout.records.push(b',');
+                    handout.records.extend_from_slice(text.as_bytes());
+                }
+                other => (handout.stop, is_cut) = (other.err(), true),
+            }
+            end = if is_cut { offset } else { offset + 1 };
+            if is_cut { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        });
+        match read {
+            Ok(behind) if !is_cut => end = behind,
+            Ok(_) => {}
+            Err(error) => {
+                let why = format!("The batch at offset {end} of {place} cannot be read: {error}");
+                (handout.stop, is_cut) = (Some(Failure::new(50002, why)), true);
+            }
+        }
+        handout.ends.push(end);
+        if is_cut {
+            break;
+        }
+    }
+    handout
+}
+
+/// A key or a value as JSON.
+fn content(
+    record: &Record<'_>,
+    part: Part,
+    form: Embedded,
+    readers: &Readers,
+) -> Result<String, Refusal> {
+    let Some((header, data)) = framed(record, part) else { return Ok("null".to_owned()) };
+    Ok(match form {
+        Embedded::Binary => format!("\"{}\"", BASE64.encode(data)),
+        Embedded::Json => {
+            let json = serde_json::from_slice::<&RawValue>(data);
+            json.map_err(|error| Refusal::invalid(format!("it is not JSON: {error}")))?
+                .get()
+                .to_owned()
+        }
+        Embedded::Text => {
+            json!(str::from_utf8(data).map_err(|_| Refusal::invalid("it is not UTF-8"))?)
+                .to_string()
+        }
+        // Keys are often plain text beside values with a schema.
+        Embedded::Schema(_) => match (part, header, str::from_utf8(data)) {
+            (Part::Key, None, Ok(text)) if !text.starts_with(['\0', '\u{1}']) => {
+                json!(text).to_string()
+            }
+            _ => readers.decode(header, data, Style::Exact)?.value.to_string(),
+        },
+    })
+}
+
+fn unreadable(chunk: &Chunk, part: Part, offset: Offset, why: &Refusal) -> Failure {
+    let message =
+        format!("The {} at offset {offset} of {} cannot be read: {why}.", part.name(), chunk.place);
+    match why.status {
+        401 | 403 => Failure::new(Failure::DENIED, message),
+        500.. => Failure::passing(message),
+        _ => Failure::new(
+            50002,
+            format!("{message} To skip it, set the position to {}.", offset + 1),
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::TopicPartition;
+    use crate::wire::records::BatchBuilder;
+
+    fn chunk(position: Offset, values: &[&str]) -> Chunk {
+        let mut batch = BatchBuilder::new();
+        values.iter().for_each(|value| batch.append(1, None, Some(value.as_bytes())));
+        Chunk::new(TopicPartition::new("t", 0), position, batch.build())
+    }
+
+    fn json(chunks: &[Chunk], bytes_max: usize) -> Handout {
+        write(chunks, Embedded::Json, &Readers::default(), bytes_max)
+    }
+
+    #[test]
+    fn an_answer_reaches_only_as_far_as_its_records() {
+        let chunks = [chunk(1, &["0", "1.10", "2"]), chunk(0, &["3"])];
+        assert_eq!(json(&chunks, 1 << 20).ends, [3, 1]);
+        let first = json(&chunks, 1);
+        assert_eq!(
+            first.records,
+            br#"{"topic":"t","key":null,"value":1.10,"partition":0,"offset":1}"#
+        );
+        assert_eq!((first.ends, first.stop), (vec![2], None));
+    }
+
+    #[test]
+    fn a_record_that_cannot_be_read_is_not_passed() {
+        let values = ["0", "1},{", "2"];
+        assert_eq!(json(&[chunk(0, &values), chunk(0, &["3"])], 1 << 20).ends, [1]);
+        let stuck = json(&[chunk(1, &values)], 1 << 20);
+        assert_eq!((stuck.records.len(), stuck.ends), (0, vec![1]));
+        assert!(stuck.stop.expect("it is not JSON").message.ends_with("set the position to 2."));
+    }
+}

@@ -1,0 +1,344 @@
+//! One consumer instance: a task that owns a consumer, and carries out the orders of its user one after the other.
+//!
+//! Between orders it sends heartbeats and takes part in rebalances, but fetches nothing. Records count as consumed
+//! when the last byte of their answer has left. Otherwise the next answer has them again.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, oneshot};
+use tokio::time::{Instant, sleep_until, timeout};
+
+use super::call::Answer;
+use super::failure::Failure;
+use super::handout;
+use super::payload::Embedded;
+use super::room::BODY_MAX;
+use crate::client::Cluster;
+use crate::client::consumer::{Chunk, Consumer, ConsumerError, Settings, Start, Subject};
+use crate::client::offsets::{Committer, commit_with_metadata, committed};
+use crate::local_registry::Schemas;
+use crate::types::{Offset, TopicPartition};
+
+/// How long an order waits for the consumer to join its group.
+const JOIN_MAX: Duration = Duration::from_secs(20);
+/// How often a wait for records looks whether it is still wanted.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// The pause after an error between orders. The next order meets it again, and reports it.
+const ERROR_PAUSE: Duration = Duration::from_secs(3);
+
+/// The calls of an instance.
+pub(super) enum Order {
+    /// Reads these topics or partitions from now on, or none.
+    Choose(Option<Subject>),
+    Subscription,
+    Assignment,
+    /// Waits for records until `end`.
+    Read {
+        end: Instant,
+        bytes_max: usize,
+    },
+    /// Commits these offsets with their metadata, or those behind all records that were handed out.
+    Commit(Option<Vec<(TopicPartition, Offset, String)>>),
+    Committed(Vec<TopicPartition>),
+    Seek(Vec<(TopicPartition, Start)>),
+    SeekAll(Start),
+    Close,
+}
+
+pub(super) type Reply = oneshot::Sender<Result<Answer, Failure>>;
+pub(super) type Mailbox = mpsc::Receiver<(Order, Reply)>;
+
+/// See the module.
+pub(super) struct Instance {
+    pub(super) group: String,
+    pub(super) form: Embedded,
+    /// The settings of the next consumer. Their subject is that of the present one.
+    pub(super) settings: Settings,
+    pub(super) schemas: Schemas,
+    /// Makes a cluster in the name of the user.
+    pub(super) connect: Box<dyn Fn() -> Cluster>,
+    /// For commits of given offsets. It connects at the first of them.
+    pub(super) cluster: Cluster,
+    pub(super) consumer: Option<Consumer>,
+}
+
+fn illegal(why: &str) -> Failure {
+    Failure::new(40903, why)
+}
+
+fn idle() -> Failure {
+    illegal("The instance has neither a subscription nor an assignment.")
+}
+
+/// The answer without records.
+pub(super) fn no_records(form: Embedded) -> Answer {
+    let mut answer = Answer::from(json!([]));
+    answer.media_type = Some(form.names().1);
+    answer
+}
+
+impl Instance {
+    /// Serves until the instance is closed, or has had no order for `life`. Then it gives up its `place`.
+    pub(super) async fn run(
+        mut self,
+        mut mailbox: Mailbox,
+        life: Duration,
+        place: OwnedSemaphorePermit,
+    ) {
+        let mut expiry = Instant::now() + life;
+        let closer = loop {
+            let wake = self.maintain().await.map_or(expiry, |wake| wake.min(expiry));
+            tokio::select! {
+                biased;
+                message = mailbox.recv() => match message {
+                    Some((Order::Close, reply)) => break Some(reply),
+                    Some((order, reply)) => Box::pin(self.obey(order, reply, &mailbox)).await,
+                    None => break None,
+                },
+                () = sleep_until(wake) => match wake < expiry {
+                    true => continue,
+                    false => break None,
+                },
+            }
+            expiry = Instant::now() + life;
+        };
+        drop(mailbox);
+        self.leave().await;
+        drop(place);
+        if let Some(reply) = closer {
+            let _ = reply.send(Ok(Answer::done()));
+        }
+    }
+
+    /// Does the duties of a member. Returns the time of the next ones.
+    async fn maintain(&mut self) -> Option<Instant> {
+        let consumer = self.consumer.as_mut()?;
+        Some(maintain(consumer).await.unwrap_or_else(|error| {
+            tracing::debug!(group = self.group, %error, "a consumer instance cannot go on");
+            Instant::now() + ERROR_PAUSE
+        }))
+    }
+
+    async fn leave(&mut self) {
+        if let Some(mut consumer) = self.consumer.take() {
+            consumer.close().await;
+        }
+    }
+
+    async fn obey(&mut self, order: Order, reply: Reply, mailbox: &Mailbox) {
+        let outcome = match order {
+            Order::Choose(subject) => self.choose(subject).await,
+            // Its caller has been told that it failed.
+            _ if reply.is_closed() => return,
+            Order::Read { end, bytes_max } => {
+                return self.read(end, bytes_max, reply, mailbox).await;
+            }
+            Order::Subscription => Ok(self.subscription().into()),
+            Order::Assignment => self.assignment().await,
+            Order::Commit(offsets) => self.commit(offsets).await,
+            Order::Committed(places) => self.committed(&places).await,
+            Order::Seek(starts) => self.seek(|_| starts).await,
+            Order::SeekAll(start) => {
+                self.seek(|all| all.iter().map(|place| (place.clone(), start)).collect()).await
+            }
+            Order::Close => Ok(Answer::done()),
+        };
+        let _ = reply.send(outcome);
+    }
+
+    async fn choose(&mut self, subject: Option<Subject>) -> Result<Answer, Failure> {
+        let is_manual = |subject: &Subject| matches!(subject, Subject::Partitions(_));
+        let mut kept = BTreeMap::new();
+        if let (Some(consumer), Some(subject)) = (&self.consumer, &subject) {
+            if *subject == self.settings.subject {
+                return Ok(Answer::done());
+            }
+            if is_manual(subject) != is_manual(&self.settings.subject) {
+                return Err(illegal(
+                    "An instance has a subscription or an assignment. Delete the subscription first.",
+                ));
+            }
+            if is_manual(subject) {
+                kept = consumer.consumed().clone();
+            }
+        }
+        self.leave().await;
+        let Some(subject) = subject else { return Ok(Answer::done()) };
+        self.settings.subject = subject;
+        let consumer = self.consumer.insert(Consumer::new(self.settings.clone(), (self.connect)()));
+        if let Err(failure) = assigned(consumer).await {
+            self.leave().await;
+            return Err(failure);
+        }
+        for (place, (offset, _)) in kept {
+            consumer.seek_to(&place, Start::At(offset));
+        }
+        Ok(Answer::done())
+    }
+
+    fn subscription(&self) -> Value {
+        let mut topics: Vec<_> = match (&self.consumer, &self.settings.subject) {
+            (Some(_), Subject::Topics(topics)) => topics.clone(),
+            (Some(consumer), Subject::Include(_)) => consumer.topics().to_vec(),
+            _ => Vec::new(),
+        };
+        topics.sort();
+        json!({"topics": topics})
+    }
+
+    async fn assignment(&mut self) -> Result<Answer, Failure> {
+        let places = match &mut self.consumer {
+            Some(consumer) => assigned(consumer).await?.unwrap_or_default(),
+            None => Vec::new(),
+        };
+        let places =
+            places.iter().map(|place| json!({"topic": place.topic, "partition": place.partition}));
+        Ok(json!({"partitions": places.collect::<Vec<_>>()}).into())
+    }
+
+    async fn seek(
+        &mut self,
+        starts: impl FnOnce(&[TopicPartition]) -> Vec<(TopicPartition, Start)>,
+    ) -> Result<Answer, Failure> {
+        let consumer = self.consumer.as_mut().ok_or_else(idle)?;
+        let places = assigned(consumer)
+            .await?
+            .ok_or_else(|| Failure::passing("The instance has not joined yet."))?;
+        let starts = starts(&places);
+        if let Some((place, _)) =
+            starts.iter().find(|(place, _)| places.binary_search(place).is_err())
+        {
+            return Err(illegal(&format!(
+                "The partition {place} is not assigned to this instance."
+            )));
+        }
+        for (place, start) in starts {
+            consumer.seek_to(&place, start);
+        }
+        // The end of a partition is that of now, not that of the next read.
+        assigned(consumer).await?;
+        Ok(Answer::done())
+    }
+
+    async fn commit(
+        &mut self,
+        offsets: Option<Vec<(TopicPartition, Offset, String)>>,
+    ) -> Result<Answer, Failure> {
+        let committer =
+            self.consumer.as_ref().map_or(Some(Committer::default()), Consumer::committer);
+        let committer = committer
+            .ok_or_else(|| illegal("The instance is not a member of its group at the moment."))?;
+        match (offsets, &mut self.consumer) {
+            (Some(offsets), _) => {
+                let positions = offsets
+                    .iter()
+                    .map(|(place, offset, _)| (place.clone(), (*offset, -1)))
+                    .collect();
+                let metadata =
+                    offsets.into_iter().map(|(place, _, metadata)| (place, metadata)).collect();
+                commit_with_metadata(
+                    &mut self.cluster,
+                    &self.group,
+                    &committer,
+                    &positions,
+                    &metadata,
+                )
+                .await?;
+            }
+            (None, Some(consumer)) => consumer.commit().await?,
+            (None, None) => {}
+        }
+        Ok(json!([]).into())
+    }
+
+    async fn committed(&mut self, places: &[TopicPartition]) -> Result<Answer, Failure> {
+        let offsets = committed(&mut self.cluster, &self.group, Some(places)).await?.into_iter().map(|(place, one)| {
+            json!({"topic": place.topic, "partition": place.partition, "offset": one.offset, "metadata": one.metadata})
+        });
+        Ok(json!({"offsets": offsets.collect::<Vec<_>>()}).into())
+    }
+
+    /// Answers with the first records that come. The next order ends the wait, since its user may have given it up.
+    async fn read(&mut self, end: Instant, bytes_max: usize, reply: Reply, mailbox: &Mailbox) {
+        let Some(consumer) = &mut self.consumer else { return drop(reply.send(Err(idle()))) };
+        loop {
+            // Even the shortest wait begins a fetch, and takes in an earlier one.
+            let look = end.clamp(Instant::now() + LOOK_EVERY / 10, Instant::now() + LOOK_EVERY);
+            let polled = consumer.poll(Some(look)).await;
+            while consumer.event().is_some() {}
+            let mut chunks = match polled {
+                Ok(chunk) => Vec::from_iter(chunk),
+                Err(error) => return drop(reply.send(Err(error.into()))),
+            };
+            chunks.extend(consumer.take_buffered());
+            if !chunks.is_empty() {
+                let making = handout::make(&self.schemas, chunks.clone(), self.form, bytes_max);
+                let made = consumer.run_while_heartbeating(making).await;
+                let made = made.unwrap_or_else(|failure| handout::Handout {
+                    stop: Some(failure),
+                    ..Default::default()
+                });
+                if !made.records.is_empty() {
+                    let has_left = consumer
+                        .run_while_heartbeating(deliver(&made.records, self.form, reply))
+                        .await;
+                    return settle(consumer, chunks, if has_left { &made.ends } else { &[] });
+                }
+                settle(consumer, chunks, &made.ends);
+                if let Some(failure) = made.stop {
+                    return drop(reply.send(Err(failure)));
+                }
+            }
+            if Instant::now() >= end || reply.is_closed() || !mailbox.is_empty() {
+                return drop(reply.send(Ok(no_records(self.form))));
+            }
+        }
+    }
+}
+
+async fn maintain(consumer: &mut Consumer) -> Result<Instant, ConsumerError> {
+    let outcome = Box::pin(consumer.maintain()).await;
+    while consumer.event().is_some() {}
+    outcome
+}
+
+/// The partitions of a consumer, in order; none if it does not get to join its group in time.
+async fn assigned(consumer: &mut Consumer) -> Result<Option<Vec<TopicPartition>>, Failure> {
+    let end = Instant::now() + JOIN_MAX;
+    loop {
+        match maintain(consumer).await {
+            // The user can still choose an offset.
+            Ok(_) | Err(ConsumerError::NoOffset(_)) => {}
+            Err(error) => return Err(error.into()),
+        }
+        let places = consumer.assignment();
+        if places.is_some() && consumer.has_positions() || Instant::now() >= end {
+            return Ok(places);
+        }
+        sleep_until(Instant::now() + LOOK_EVERY).await;
+    }
+}
+
+/// Answers with records. Whether all of the answer has left.
+async fn deliver(records: &[u8], form: Embedded, reply: Reply) -> bool {
+    let (sent, has_left) = oneshot::channel();
+    let mut answer = Answer::new(200, [&b"["[..], records, b"]"].concat());
+    (answer.media_type, answer.sent) = (Some(form.names().1), Some(sent));
+    drop(reply.send(Ok(answer)));
+    matches!(timeout(2 * BODY_MAX, has_left).await, Ok(Ok(())))
+}
+
+/// Notes the first chunks as consumed up to `ends`, and gives all the rest back.
+fn settle(consumer: &mut Consumer, mut chunks: Vec<Chunk>, ends: &[Offset]) {
+    for (chunk, &end) in chunks.iter_mut().zip(ends).filter(|(chunk, end)| **end > chunk.position) {
+        consumer.mark_consumed(chunk, end);
+        chunk.position = end;
+    }
+    for chunk in
+        chunks.into_iter().rev().filter(|chunk| !chunk.end().is_ok_and(|end| end <= chunk.position))
+    {
+        consumer.put_back(chunk);
+    }
+}

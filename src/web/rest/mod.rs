@@ -1,0 +1,136 @@
+//! Records and administration over HTTP, with Confluent's REST interface. `docs/http.md` lists the routes.
+//!
+//! Each call becomes requests of Kafka's protocol in the name of its user. So the handlers, the authorizer, the quotas
+//! and the audit log see them like those of any other client.
+//!
+//! Read this file, `call` and `failure`, then the routes in `v3` and `v2`. `clients` keeps the users' connections.
+//! Records go through `payload` and `producer` to a topic, and through `instance_actor` and `handout` to a consumer.
+//!
+//! # Invariants
+//!
+//! - A record is reported as written only when all replicas in sync have it. A retry never writes it twice.
+//! - A consumer instance moves on only behind records whose answer has left. Only its user can reach it.
+//! - Bodies, answers, connections to brokers and instances are bounded. Schemas work on other threads.
+
+mod call;
+mod clients;
+mod failure;
+mod handout;
+mod instance_actor;
+mod payload;
+mod producer;
+mod room;
+mod time;
+mod v2;
+mod v3;
+
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use crate::api::schemas::{Caller, Registry};
+use crate::catalog::Cache;
+use crate::clock::Clock;
+use crate::config::Config;
+use crate::http::{Head, Reply, Upload};
+use crate::local_registry::{self, Schemas};
+use call::{Answer, Call};
+use clients::Clients;
+use failure::Failure;
+use room::Rooms;
+use v2::consumers::Instances;
+
+/// How long a call may take after its body has come.
+const CALL_MAX: Duration = Duration::from_secs(90);
+/// The longest name with a port that there can be.
+const HOST_BYTES_MAX: usize = 260;
+
+/// The interface of one broker. It lives on the thread of the listener.
+pub(crate) struct Rest(Rc<Shared>);
+
+/// The parts that calls share with streams, which outlive them.
+struct Shared {
+    registry: Registry,
+    config: Arc<Config>,
+    clock: Clock,
+    cache: Cache,
+    clients: Rc<Clients>,
+    rooms: Rooms,
+    instances: Instances,
+}
+
+impl Shared {
+    fn schemas(&self, caller: &Caller) -> Schemas {
+        local_registry::schemas(&self.registry, caller, &self.cache)
+    }
+}
+
+impl Rest {
+    pub(crate) fn new(registry: Registry, config: Arc<Config>, clock: Clock) -> Self {
+        Self(Rc::new(Shared {
+            clients: Clients::start(registry.clone()),
+            instances: Instances::new(&config),
+            cache: Cache::default(),
+            rooms: Rooms::default(),
+            registry,
+            config,
+            clock,
+        }))
+    }
+
+    /// Whether a path is one of this interface, and not of the registry.
+    pub(crate) fn serves(path: &str) -> bool {
+        matches!(path.split('/').nth(1), Some("v3" | "kafka" | "topics" | "consumers" | "brokers"))
+    }
+
+    /// Answers a request of `caller`. `protocol` is `http` or `https`.
+    pub(crate) async fn answer(
+        &self,
+        head: &Head,
+        upload: Upload,
+        caller: &Caller,
+        protocol: &str,
+    ) -> Reply {
+        // The addresses in answers are those by which the caller has come, perhaps through a proxy that adds TLS.
+        let protocol =
+            head.header("X-Forwarded-Proto").filter(|name| *name == "https").unwrap_or(protocol);
+        let host =
+            head.header("Host").filter(|host| host.len() <= HOST_BYTES_MAX).unwrap_or("localhost");
+        let base_url = format!("{protocol}://{host}");
+        let call = Call::new(&self.0, head, upload.peer(), caller, &base_url);
+        let media_type = call.media_type();
+        let outcome = match self.0.config.rest_enable() {
+            true => Box::pin(route(call, upload)).await,
+            false => Err(Failure::new(404, "Records over HTTP are off here: rest.enable=false.")),
+        };
+        outcome.unwrap_or_else(Answer::from).into_reply(media_type, &self.0.rooms)
+    }
+}
+
+async fn route(mut call: Call<'_>, upload: Upload) -> Result<Answer, Failure> {
+    let segments = call.segments();
+    let path: Vec<&str> = segments.iter().map(String::as_str).collect();
+    let of_v3 = match &path[..] {
+        ["v3", rest @ ..] | ["kafka", "v3", rest @ ..] => Some(rest),
+        _ => None,
+    };
+    call.check_browser()?;
+    if let ("POST", Some(["clusters", cluster, "topics", topic, "records"])) =
+        (call.method(), of_v3)
+    {
+        v3::check_cluster(&call, cluster)?;
+        return v3::produce::stream(&call, topic, upload).await;
+    }
+    let mut room = call.shared.rooms.empty();
+    call.body = room.read(upload).await?;
+    let answering = async {
+        match of_v3 {
+            Some(path) => Box::pin(v3::route(&call, path)).await,
+            None => Box::pin(v2::route(&call, &path)).await,
+        }
+    };
+    let late = |_| Failure::passing("The call has taken too long. Its changes may have been made.");
+    timeout(CALL_MAX, answering).await.map_err(late)?
+}

@@ -1,0 +1,188 @@
+//! Keys and values as they stand in JSON, and their bytes in a record. Pure.
+
+use std::sync::Arc;
+
+use base64::Engine;
+use base64::alphabet::STANDARD;
+use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use serde_json::value::RawValue;
+
+use super::failure::Failure;
+use crate::catalog::{Part, Writer};
+use crate::schema::Format;
+
+/// Base64 that is read with its padding or without.
+pub(super) const BASE64: GeneralPurpose = GeneralPurpose::new(
+    &STANDARD,
+    GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
+);
+/// The size of the records of one call. With the defaults of a schema they can be far larger than their JSON.
+const ENCODED_BYTES_MAX: usize = 16 << 20;
+
+/// The form of a key or a value in JSON.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Embedded {
+    /// Any bytes, in base64.
+    Binary,
+    /// JSON as it is.
+    Json,
+    /// A text.
+    Text,
+    /// The JSON encoding of a schema.
+    Schema(Format),
+}
+
+/// Each form with its name, and its media type in version 2.
+const FORMS: [(Embedded, &str, &str); 6] = [
+    (Embedded::Binary, "BINARY", "application/vnd.kafka.binary.v2+json"),
+    (Embedded::Json, "JSON", "application/vnd.kafka.json.v2+json"),
+    (Embedded::Text, "STRING", "application/vnd.kafka.string.v2+json"),
+    (Embedded::Schema(Format::Avro), "AVRO", "application/vnd.kafka.avro.v2+json"),
+    (Embedded::Schema(Format::Protobuf), "PROTOBUF", "application/vnd.kafka.protobuf.v2+json"),
+    (Embedded::Schema(Format::Json), "JSONSCHEMA", "application/vnd.kafka.jsonschema.v2+json"),
+];
+
+impl Embedded {
+    /// The form of this name, in upper or lower case.
+    pub(super) fn named(name: &str) -> Result<Self, Failure> {
+        let found = FORMS.iter().find(|(_, known, _)| known.eq_ignore_ascii_case(name));
+        let names = || FORMS.map(|(_, name, _)| name).join(", ");
+        found
+            .map(|(form, ..)| *form)
+            .ok_or_else(|| Failure::wrong(format!("{name} is none of {}.", names())))
+    }
+
+    /// The forms whose media types stand in the value of a header.
+    pub(super) fn mentioned_in(header: &str) -> impl Iterator<Item = Self> {
+        FORMS
+            .into_iter()
+            .filter(move |(.., media_type)| header.contains(media_type))
+            .map(|(form, ..)| form)
+    }
+
+    /// Its name and its media type.
+    pub(super) fn names(self) -> (&'static str, &'static str) {
+        let found = FORMS.into_iter().find(|(form, ..)| *form == self);
+        found.map(|(_, name, media_type)| (name, media_type)).unwrap_or_default()
+    }
+}
+
+/// The way from JSON to the bytes of a key or a value.
+#[derive(Clone)]
+pub(super) enum Encoder {
+    /// Without a schema. A form that needs one takes only null.
+    Plain(Embedded),
+    Schema(Arc<Writer>),
+}
+
+impl Encoder {
+    pub(super) fn form(&self) -> Embedded {
+        match self {
+            Self::Plain(form) => *form,
+            Self::Schema(writer) => Embedded::Schema(writer.format()),
+        }
+    }
+
+    pub(super) fn writer(&self) -> Option<&Writer> {
+        match self {
+            Self::Plain(_) => None,
+            Self::Schema(writer) => Some(writer),
+        }
+    }
+
+    /// The bytes for `json`; none for null, in every form. `total` sums up the sizes of one call.
+    pub(super) fn encode(
+        &self,
+        part: Part,
+        json: Option<&RawValue>,
+        total: &mut usize,
+    ) -> Result<Option<Vec<u8>>, Failure> {
+        let Some(json) = json.map(RawValue::get) else { return Ok(None) };
+        if *total > ENCODED_BYTES_MAX {
+            return Err(Failure::new(
+                413,
+                format!("The records of a call may have {} MiB.", ENCODED_BYTES_MAX >> 20),
+            ));
+        }
+        let wrong = |why: &str| Failure::wrong(format!("The {} {why}", part.name()));
+        let text = || serde_json::from_str::<String>(json).ok();
+        let bytes = match self {
+            Self::Plain(Embedded::Binary) => text()
+                .and_then(|text| BASE64.decode(text).ok())
+                .ok_or_else(|| wrong("is not a string in base64."))?,
+            Self::Plain(Embedded::Json) => compact(json),
+            Self::Plain(Embedded::Text) => {
+                text().ok_or_else(|| wrong("is not a string."))?.into_bytes()
+            }
+            Self::Plain(Embedded::Schema(_)) => {
+                let (code, part) = (if part == Part::Key { 42201 } else { 42202 }, part.name());
+                return Err(Failure::new(
+                    code,
+                    format!("A {part} needs {part}_schema or {part}_schema_id."),
+                ));
+            }
+            Self::Schema(writer) => writer
+                .encode(json.as_bytes())
+                .map_err(|why| wrong(&format!("does not fit its schema: {why}")))?,
+        };
+        *total += bytes.len();
+        Ok(Some(bytes))
+    }
+}
+
+/// Follows JSON byte by byte, to tell its structure from the content of its strings.
+#[derive(Default)]
+pub(super) struct Quoting {
+    is_inside: bool,
+    is_escaped: bool,
+}
+
+impl Quoting {
+    /// Whether the next byte belongs to a string.
+    pub(super) const fn covers(&mut self, byte: u8) -> bool {
+        let was_inside = self.is_inside;
+        if byte == b'"' && !self.is_escaped {
+            self.is_inside = !was_inside;
+        }
+        self.is_escaped = was_inside && byte == b'\\' && !self.is_escaped;
+        was_inside || self.is_inside
+    }
+}
+
+/// JSON without spaces, so that a key finds its partition however it is laid out. Numbers stay as they are written.
+fn compact(json: &str) -> Vec<u8> {
+    let mut quoting = Quoting::default();
+    json.bytes().filter(|byte| quoting.covers(*byte) || !byte.is_ascii_whitespace()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn encode(form: Embedded, json: &str) -> Result<Option<String>, u32> {
+        let json: Option<&RawValue> = serde_json::from_str(json).expect("it is JSON");
+        let bytes = Encoder::Plain(form)
+            .encode(Part::Value, json, &mut 0)
+            .map_err(|failure| failure.code)?;
+        Ok(bytes.map(|bytes| String::from_utf8(bytes).expect("it is text")))
+    }
+
+    #[test]
+    fn json_loses_only_its_spaces() {
+        let json = "{ \"a \\\" b\\\\\" :\n [1.10, 123456789012345678901234567890] }";
+        let compact = r#"{"a \" b\\":[1.10,123456789012345678901234567890]}"#;
+        assert_eq!(encode(Embedded::Json, json), Ok(Some(compact.to_owned())));
+    }
+
+    #[test]
+    fn each_form_takes_its_own_json_and_null() {
+        assert_eq!(encode(Embedded::Binary, "\"YQ\""), Ok(Some("a".to_owned())));
+        assert_eq!(encode(Embedded::Text, "\"\\u017e\""), Ok(Some("ž".to_owned())));
+        assert_eq!(
+            (encode(Embedded::Binary, "\"a b\""), encode(Embedded::Text, "1")),
+            (Err(400), Err(400))
+        );
+        assert_eq!(encode(Embedded::Schema(Format::Avro), "1"), Err(42202));
+        assert!(FORMS.iter().all(|(form, ..)| encode(*form, "null") == Ok(None)));
+    }
+}

@@ -1,0 +1,376 @@
+//! The calls of consumer instances: they become orders for the task of an instance.
+
+use std::cell::RefCell;
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::Deserialize;
+use serde_json::json;
+use serde_json::value::RawValue;
+use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::time::{Instant, timeout};
+
+use crate::catalog::escaped;
+use crate::client::cluster::CoordinatorKind;
+use crate::client::consumer::{Reset, Settings, Start, Subject};
+use crate::client::offsets::{EARLIEST, LATEST};
+use crate::config::Config;
+use crate::java::Pattern;
+use crate::rest::call::{Answer, Call, number};
+use crate::rest::clients::CLIENT_ID;
+use crate::rest::failure::Failure;
+use crate::rest::instance_actor::{Instance, Order, Reply, no_records};
+use crate::rest::payload::Embedded;
+use crate::rest::room::Few;
+use crate::rest::time::Time;
+use crate::types::{Offset, PartitionId, TopicPartition, Uuid};
+
+/// How many orders may wait for an instance.
+const ORDERS_MAX: usize = 8;
+/// The longest body of a call, and the longest name or pattern. An instance keeps them.
+const BODY_BYTES_MAX: usize = 256 << 10;
+const NAME_BYTES_MAX: usize = 1_000;
+/// The usual and the longest wait for records, in ms, and the most bytes of an answer with more than one record.
+const WAIT_MS: u64 = 1_000;
+const WAIT_MS_MAX: u64 = 60_000;
+const ANSWER_BYTES_MAX: usize = 4 << 20;
+/// The size of a fetch, and that of the fetched records that an instance keeps before it stops fetching.
+const FETCH_BYTES: i32 = 1 << 20;
+/// How long a call waits for an instance that is busy, as while its group rebalances.
+const BUSY_MAX: Duration = Duration::from_secs(10);
+
+/// The user, the group and the name of an instance.
+type Key = (String, String, String);
+
+#[derive(Clone)]
+struct Handle {
+    orders: mpsc::Sender<(Order, Reply)>,
+    form: Embedded,
+    wait_ms: u64,
+}
+
+/// The instances of this broker.
+pub(in crate::rest) struct Instances {
+    open: RefCell<HashMap<Key, Handle>>,
+    /// An instance has its place until it has left its group.
+    places: Arc<Semaphore>,
+    life: Duration,
+}
+
+impl Instances {
+    pub(in crate::rest) fn new(config: &Config) -> Self {
+        let places = usize::try_from(config.rest_consumer_instances_max()).unwrap_or(0);
+        let life = Duration::from_millis(
+            u64::try_from(config.rest_consumer_instance_timeout_ms()).unwrap_or(0),
+        );
+        Self { open: RefCell::default(), places: Arc::new(Semaphore::new(places)), life }
+    }
+}
+
+fn key(call: &Call<'_>, group: &str, name: &str) -> Key {
+    (call.caller.principal.as_str().to_owned(), group.to_owned(), name.to_owned())
+}
+
+/// The settings of a new instance. Clients send numbers and booleans with quotes and without.
+#[derive(Default, Deserialize)]
+struct Creation<'a> {
+    id: Option<String>,
+    name: Option<String>,
+    format: Option<String>,
+    #[serde(rename = "auto.offset.reset")]
+    reset: Option<String>,
+    #[serde(rename = "isolation.level")]
+    isolation: Option<String>,
+    #[serde(borrow, rename = "auto.commit.enable", alias = "enable.auto.commit")]
+    auto_commit: Option<&'a RawValue>,
+    #[serde(borrow, rename = "fetch.min.bytes", alias = "responseMinBytes")]
+    min_bytes: Option<&'a RawValue>,
+    #[serde(borrow, rename = "consumer.request.timeout.ms", alias = "requestWaitMs")]
+    wait_ms: Option<&'a RawValue>,
+}
+
+fn invalid(why: impl AsRef<str>) -> Failure {
+    Failure::new(42204, why)
+}
+
+fn setting<T: std::str::FromStr>(
+    name: &str,
+    json: Option<&RawValue>,
+) -> Result<Option<T>, Failure> {
+    let parsed = json.map(|json| json.get().trim_matches('"').to_ascii_lowercase().parse());
+    parsed.transpose().map_err(|_| invalid(format!("The value of {name} is not valid.")))
+}
+
+impl Creation<'_> {
+    fn settings(&self, group: &str) -> Result<Settings, Failure> {
+        let reset = match self.reset.as_deref().map(str::to_ascii_lowercase).as_deref() {
+            Some("earliest") => Some(Reset::Earliest),
+            Some("latest") | None => Some(Reset::Latest),
+            Some("none") => None,
+            Some(_) => return Err(invalid("auto.offset.reset is earliest, latest or none.")),
+        };
+        let committed_only = match self.isolation.as_deref() {
+            Some("read_committed") => true,
+            Some("read_uncommitted") | None => false,
+            Some(_) => {
+                return Err(invalid("isolation.level is read_committed or read_uncommitted."));
+            }
+        };
+        Ok(Settings {
+            group: Some(group.to_owned()),
+            reset,
+            committed_only,
+            auto_commit: setting("auto.commit.enable", self.auto_commit)?.unwrap_or(true),
+            min_bytes: setting::<i32>("fetch.min.bytes", self.min_bytes)?
+                .unwrap_or(1)
+                .clamp(1, FETCH_BYTES),
+            // An instance is always there to join again, and one of a broker that has died should not be waited for.
+            heartbeat_interval: Duration::from_secs(1),
+            session_timeout_ms: 20_000,
+            rebalance_timeout_ms: 60_000,
+            commit_timeout: BUSY_MAX,
+            metadata_max_age: Duration::from_secs(30),
+            fetch_bytes: FETCH_BYTES,
+            buffered_bytes_max: FETCH_BYTES as usize,
+            ..Settings::new(Subject::Topics(Vec::new()))
+        })
+    }
+}
+
+pub(super) async fn create(call: &Call<'_>, group: &str) -> Result<Answer, Failure> {
+    let asked: Creation<'_> = call.optional()?.unwrap_or_default();
+    let form = asked
+        .format
+        .as_deref()
+        .map_or(Ok(Embedded::Binary), Embedded::named)
+        .map_err(|it| invalid(it.message))?;
+    let settings = asked.settings(group)?;
+    let wait_ms = setting::<i64>("consumer.request.timeout.ms", asked.wait_ms)?;
+    let wait_ms = wait_ms.and_then(|ms| u64::try_from(ms).ok()).unwrap_or(WAIT_MS);
+    let name =
+        asked.name.or(asked.id).unwrap_or_else(|| format!("rest-consumer-{}", Uuid::random()));
+    if [group, &name].iter().any(|name| name.is_empty() || name.len() > NAME_BYTES_MAX) {
+        return Err(invalid(format!(
+            "The names of a group and an instance have 1 to {NAME_BYTES_MAX} bytes."
+        )));
+    }
+    // A user who may not see the group takes no place.
+    call.client().await?.cluster().coordinator(CoordinatorKind::Group, group).await?;
+    let instances = &call.shared.instances;
+    let mut open = instances.open.borrow_mut();
+    open.retain(|_, handle| !handle.orders.is_closed());
+    let key = key(call, group, &name);
+    if open.contains_key(&key) {
+        return Err(Failure::new(40902, "The group has an instance of this name already."));
+    }
+    let full = |_| {
+        Failure::new(
+            429,
+            "This broker has as many consumer instances as rest.consumer.instances.max allows.",
+        )
+    };
+    let place = instances.places.clone().try_acquire_owned().map_err(full)?;
+    let (registry, caller) = (call.shared.registry.clone(), call.caller.clone());
+    let connect = Box::new(move || registry.cluster(&caller, CLIENT_ID.to_owned()));
+    let (cluster, schemas) = (connect(), call.shared.schemas(call.caller));
+    let instance = Instance {
+        group: group.to_owned(),
+        form,
+        settings,
+        schemas,
+        connect,
+        cluster,
+        consumer: None,
+    };
+    let (orders, mailbox) = mpsc::channel(ORDERS_MAX);
+    actix_rt::spawn(Box::pin(instance.run(mailbox, instances.life, place)));
+    open.insert(key, Handle { orders, form, wait_ms });
+    let address =
+        format!("{}/consumers/{}/instances/{}", call.base_url, escaped(group), escaped(&name));
+    Ok(json!({"instance_id": name, "base_uri": address}).into())
+}
+
+fn unknown() -> Failure {
+    Failure::new(
+        40403,
+        "There is no such consumer instance. It may have expired, or be on another broker.",
+    )
+}
+
+pub(super) async fn route(
+    call: &Call<'_>,
+    group: &str,
+    name: &str,
+    path: &[&str],
+) -> Result<Answer, Failure> {
+    let (instances, key) = (&call.shared.instances, key(call, group, name));
+    let handle = instances.open.borrow().get(&key).cloned().ok_or_else(unknown)?;
+    if call.body.len() > BODY_BYTES_MAX {
+        return Err(Failure::new(
+            413,
+            format!("This call may have at most {} KiB.", BODY_BYTES_MAX >> 10),
+        ));
+    }
+    let order = match (call.method(), path) {
+        ("GET", ["records"]) => return records(call, &handle).await,
+        ("DELETE", []) => Order::Close,
+        ("POST", ["subscription"]) => Order::Choose(subscription(call.read()?)?),
+        ("GET", ["subscription"]) => Order::Subscription,
+        ("DELETE", ["subscription"]) => Order::Choose(None),
+        ("POST", ["assignments"]) => Order::Choose(
+            Some(places(call)?).filter(|all| !all.is_empty()).map(Subject::Partitions),
+        ),
+        ("GET", ["assignments"]) => Order::Assignment,
+        ("POST", ["offsets"]) => Order::Commit(commits(call.optional()?.unwrap_or_default())?),
+        ("GET", ["offsets"]) => Order::Committed(places(call)?),
+        ("POST", ["positions"]) => Order::Seek(positions(call.read()?)?),
+        ("POST", ["positions", edge @ ("beginning" | "end")]) => {
+            let start = Start::Time(if *edge == "end" { LATEST } else { EARLIEST });
+            match places(call)? {
+                all if all.is_empty() => Order::SeekAll(start),
+                some => Order::Seek(some.into_iter().map(|place| (place, start)).collect()),
+            }
+        }
+        _ => return Err(Failure::no_route()),
+    };
+    let (closes, cannot_be_late) =
+        (matches!(order, Order::Close), matches!(order, Order::Close | Order::Choose(_)));
+    let answer = handle.send(order)?;
+    if closes {
+        instances.open.borrow_mut().remove(&key);
+    }
+    // These are carried out in any case.
+    match cannot_be_late {
+        true => timeout(BUSY_MAX, answer).await.unwrap_or(Ok(Answer::done())),
+        false => answer.await,
+    }
+}
+
+impl Handle {
+    fn send(
+        &self,
+        order: Order,
+    ) -> Result<impl Future<Output = Result<Answer, Failure>> + use<>, Failure> {
+        let (reply, answer) = oneshot::channel();
+        let refused = |_| if self.orders.is_closed() { unknown() } else { Failure::busy() };
+        self.orders.try_send((order, reply)).map_err(refused)?;
+        Ok(async { answer.await.map_err(|_| unknown())? })
+    }
+}
+
+async fn records(call: &Call<'_>, handle: &Handle) -> Result<Answer, Failure> {
+    if call.head.method != "GET" {
+        return Err(Failure::no_route());
+    }
+    let accepted: Vec<_> = call.head.headers("Accept").flat_map(Embedded::mentioned_in).collect();
+    if !accepted.is_empty() && !accepted.contains(&handle.form) {
+        return Err(Failure::new(
+            40601,
+            format!("The records of this instance are {}.", handle.form.names().1),
+        ));
+    }
+    let parameter = |name| call.parameter(name).map(|text| number::<i64>(&text)).transpose();
+    let wait_ms =
+        parameter("timeout")?.and_then(|ms| u64::try_from(ms).ok()).unwrap_or(handle.wait_ms);
+    let wait = Duration::from_millis(wait_ms.min(WAIT_MS_MAX));
+    let bytes_max = parameter("max_bytes")?
+        .and_then(|bytes| usize::try_from(bytes).ok())
+        .filter(|bytes| *bytes > 0);
+    let bytes_max = bytes_max.unwrap_or(usize::MAX).min(ANSWER_BYTES_MAX);
+    let answer = handle.send(Order::Read { end: Instant::now() + wait, bytes_max })?;
+    // A dropped answer has the instance keep its records.
+    tokio::select! {
+        biased;
+        () = call.peer.gone() => Ok(no_records(handle.form)),
+        answer = timeout(wait + BUSY_MAX, answer) => answer.unwrap_or_else(|_| Ok(no_records(handle.form))),
+    }
+}
+
+#[derive(Deserialize)]
+struct Subscription {
+    topics: Option<BTreeSet<String>>,
+    topic_pattern: Option<String>,
+}
+
+fn subscription(asked: Subscription) -> Result<Option<Subject>, Failure> {
+    match (asked.topics, asked.topic_pattern) {
+        (Some(topics), None) => {
+            Ok((!topics.is_empty()).then(|| Subject::Topics(topics.into_iter().collect())))
+        }
+        (None, Some(pattern))
+            if pattern.len() <= NAME_BYTES_MAX && Pattern::new(&pattern).is_some() =>
+        {
+            Ok(Some(Subject::Include(pattern)))
+        }
+        (None, Some(_)) => Err(Failure::wrong(format!(
+            "topic_pattern is no regular expression of at most {NAME_BYTES_MAX} bytes."
+        ))),
+        _ => Err(Failure::new(40903, "A subscription has either topics or a topic_pattern.")),
+    }
+}
+
+/// A partition, and those of its other fields that the call needs.
+#[derive(Deserialize)]
+struct Place {
+    topic: String,
+    partition: PartitionId,
+    offset: Option<Offset>,
+    timestamp: Option<Time>,
+    metadata: Option<String>,
+}
+
+impl Place {
+    fn named(&self) -> TopicPartition {
+        TopicPartition::new(&self.topic, self.partition)
+    }
+
+    fn offset(&self, min: Offset) -> Result<Offset, Failure> {
+        let offset = self.offset.filter(|offset| (min..Offset::MAX).contains(offset));
+        offset.ok_or_else(|| {
+            Failure::wrong(format!("The partition {} needs an offset.", self.named()))
+        })
+    }
+}
+
+#[derive(Deserialize)]
+struct Partitions {
+    partitions: Few<Place>,
+}
+
+/// The partitions in the body, in order.
+fn places(call: &Call<'_>) -> Result<Vec<TopicPartition>, Failure> {
+    let places: BTreeSet<_> =
+        call.read::<Partitions>()?.partitions.0.iter().map(Place::named).collect();
+    Ok(places.into_iter().collect())
+}
+
+/// A misspelt field must not turn a commit of some records into one of all.
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Offsets {
+    offsets: Option<Few<Place>>,
+    timestamps: Option<Few<Place>>,
+}
+
+/// A commit names the last record that is done with. Kafka keeps the offset of the next one.
+fn commits(asked: Offsets) -> Result<Option<Vec<(TopicPartition, Offset, String)>>, Failure> {
+    let commit = |place: Place| {
+        Ok((place.named(), place.offset(-1)? + 1, place.metadata.unwrap_or_default()))
+    };
+    asked.offsets.map(|Few(places)| places.into_iter().map(commit).collect()).transpose()
+}
+
+fn positions(asked: Offsets) -> Result<Vec<(TopicPartition, Start)>, Failure> {
+    let offsets = asked
+        .offsets
+        .iter()
+        .flat_map(|all| &all.0)
+        .map(|place| Ok((place.named(), Start::At(place.offset(0)?))));
+    let times = asked.timestamps.iter().flat_map(|all| &all.0).map(|place| {
+        let missing =
+            || Failure::wrong(format!("The partition {} needs a timestamp.", place.named()));
+        Ok((place.named(), Start::Time(place.timestamp.ok_or_else(missing)?.0)))
+    });
+    offsets.chain(times).collect()
+}

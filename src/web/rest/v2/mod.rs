@@ -1,0 +1,42 @@
+//! Version 2 of the interface: topics, producing, and consumer instances.
+
+pub(super) mod consumers;
+mod produce;
+mod topics;
+
+use super::call::{Answer, Call, number};
+use super::failure::Failure;
+
+/// The code for a missing topic. Version 3 has another.
+const NO_TOPIC: u32 = 40401;
+
+pub(super) async fn route(call: &Call<'_>, path: &[&str]) -> Result<Answer, Failure> {
+    let outcome = match (call.method(), path) {
+        ("POST", ["consumers", group]) => return consumers::create(call, group).await,
+        (_, ["consumers", group, "instances", name, rest @ ..]) => {
+            return consumers::route(call, group, name, rest).await;
+        }
+        ("GET", ["brokers"]) => topics::brokers(call).await,
+        ("GET", ["topics"]) => topics::list(call).await,
+        ("GET", ["topics", topic]) => topics::describe(call, topic).await,
+        ("GET", ["topics", topic, "partitions"]) => topics::partitions(call, topic).await,
+        ("GET", ["topics", topic, "partitions", one]) => {
+            topics::partition(call, topic, number(one)?).await
+        }
+        ("GET", ["topics", topic, "partitions", one, "offsets"]) => {
+            topics::offsets(call, topic, number(one)?).await
+        }
+        ("POST", ["topics", topic]) => produce::produce(call, topic, None).await,
+        ("POST", ["topics", topic, "partitions", one]) => {
+            produce::produce(call, topic, Some(number(one)?)).await
+        }
+        _ => Err(Failure::no_route()),
+    };
+    outcome.map_err(|failure| {
+        if failure.code == Failure::NO_TOPIC {
+            Failure { code: NO_TOPIC, ..failure }
+        } else {
+            failure
+        }
+    })
+}

@@ -1,0 +1,67 @@
+//! Brokers, topics and partitions in the form of version 2.
+
+use serde_json::{Map, Value, json};
+
+use crate::rest::call::{Answer, Call};
+use crate::rest::failure::Failure;
+use crate::rest::v3::configs::{self, Owner};
+use crate::rest::v3::topics::{all, bounds, found, partition_of};
+use crate::types::PartitionId;
+use crate::wire::messages::metadata::{MetadataResponsePartition, MetadataResponseTopic};
+
+pub(super) async fn brokers(call: &Call<'_>) -> Result<Answer, Failure> {
+    Ok(json!({"brokers": call.client().await?.cluster().node_ids().await?}).into())
+}
+
+pub(super) async fn list(call: &Call<'_>) -> Result<Answer, Failure> {
+    let topics = all(call.client().await?.cluster()).await?;
+    Ok(topics.into_iter().filter_map(|topic| topic.name).collect::<Value>().into())
+}
+
+pub(super) async fn describe(call: &Call<'_>, name: &str) -> Result<Answer, Failure> {
+    let mut client = call.client().await?;
+    let topic = found(client.cluster(), name).await?;
+    let configs = configs::describe(client.cluster(), Owner::Topic(name)).await?;
+    let configs: Map<_, _> =
+        configs.into_iter().map(|config| (config.name, config.value.into())).collect();
+    Ok(json!({"name": name, "configs": configs, "partitions": all_shown(&topic)}).into())
+}
+
+pub(super) async fn partitions(call: &Call<'_>, name: &str) -> Result<Answer, Failure> {
+    Ok(all_shown(&found(call.client().await?.cluster(), name).await?).into())
+}
+
+pub(super) async fn partition(
+    call: &Call<'_>,
+    name: &str,
+    partition: PartitionId,
+) -> Result<Answer, Failure> {
+    let topic = found(call.client().await?.cluster(), name).await?;
+    Ok(shown(partition_of(&topic, partition).map_err(no_partition)?).into())
+}
+
+pub(super) async fn offsets(
+    call: &Call<'_>,
+    name: &str,
+    partition: PartitionId,
+) -> Result<Answer, Failure> {
+    let mut client = call.client().await?;
+    partition_of(&found(client.cluster(), name).await?, partition).map_err(no_partition)?;
+    let [first, next] = bounds(client.cluster(), name, partition).await?;
+    Ok(json!({"beginning_offset": first, "end_offset": next}).into())
+}
+
+fn no_partition(failure: Failure) -> Failure {
+    Failure { code: 40402, ..failure }
+}
+
+fn all_shown(topic: &MetadataResponseTopic) -> Value {
+    topic.partitions.iter().map(shown).collect()
+}
+
+fn shown(partition: &MetadataResponsePartition) -> Value {
+    let replicas = partition.replica_nodes.iter().map(|id| {
+        json!({"broker": id, "leader": *id == partition.leader_id, "in_sync": partition.isr_nodes.contains(id)})
+    });
+    json!({"partition": partition.partition_index, "leader": partition.leader_id, "replicas": replicas.collect::<Value>()})
+}

@@ -1,0 +1,229 @@
+//! Consumer groups: their members, the members' partitions, and lags.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+
+use super::links::{Links, Place};
+use crate::client::Cluster;
+use crate::client::offsets::{LATEST, committed, list_offsets};
+use crate::members::{self, Member};
+use crate::rest::call::{Answer, Call, number};
+use crate::rest::failure::Failure;
+use crate::types::{NodeId, Offset, TopicPartition};
+use crate::wire::messages::list_groups::ListedGroup;
+
+struct Group {
+    listed: ListedGroup,
+    coordinator: NodeId,
+    place: Place,
+    state: String,
+    assignor: String,
+    members: Vec<Member>,
+}
+
+/// The committed offset and the end of a partition.
+type Lags = BTreeMap<TopicPartition, (Offset, Offset)>;
+
+/// Share groups, streams groups and the groups of Connect are not among the consumer groups.
+fn is_of_consumers(group: &ListedGroup) -> bool {
+    matches!(&*group.protocol_type, "consumer" | "")
+}
+
+pub(super) async fn route(call: &Call<'_>, path: &[&str]) -> Result<Answer, Failure> {
+    let (links, mut client) = (&Links::new(call), call.client().await?);
+    let cluster = client.cluster();
+    let [id, path @ ..] = path else { return list(links, cluster).await };
+    let group = match members::find(cluster, id).await? {
+        (coordinator, listed) if is_of_consumers(&listed) => {
+            Group::describe(cluster, coordinator, listed).await?
+        }
+        _ => return Err(Failure::missing("The consumer group")),
+    };
+    let list = |kind, name| links.list(kind, &group.place.only(name).path);
+    match path {
+        [] => Ok(group.shown(links).into()),
+        ["consumers"] => list("KafkaConsumer", "consumers")
+            .with(group.members.iter().map(|one| group.member(links, one))),
+        ["consumers", id, path @ ..] => group.of_member(links, id, path),
+        ["lag-summary"] => Ok(group.summary(links, &group.lags(cluster).await?)?.into()),
+        ["lags"] => {
+            let lags = group.lags(cluster).await?;
+            list("KafkaConsumerLag", "lags")
+                .with(lags.iter().map(|(place, lag)| group.lag(links, place, *lag)))
+        }
+        ["lags", topic, "partitions", partition] => {
+            let place = TopicPartition::new(*topic, number(partition)?);
+            let lag = group.lags(cluster).await?.remove(&place);
+            Ok(group
+                .lag(
+                    links,
+                    &place,
+                    lag.ok_or_else(|| Failure::missing(format!("An offset in {place}")))?,
+                )
+                .into())
+        }
+        _ => Err(Failure::no_route()),
+    }
+}
+
+async fn list(links: &Links, cluster: &mut Cluster) -> Result<Answer, Failure> {
+    let mut list = links.list("KafkaConsumerGroup", "/consumer-groups");
+    for (coordinator, groups) in members::listed(cluster).await? {
+        for listed in groups.into_iter().filter(is_of_consumers) {
+            match Group::describe(cluster, coordinator, listed).await {
+                // A user who may describe the cluster gets all groups listed, and one may be gone by now.
+                Err(Failure { code: Failure::DENIED | 404, .. }) => {}
+                group => list.extend([group?.shown(links)])?,
+            }
+        }
+    }
+    list.with([])
+}
+
+/// `PreparingRebalance` as `PREPARING_REBALANCE`.
+fn constant(word: &str) -> String {
+    let letters = word.char_indices().flat_map(|(at, letter)| {
+        (at > 0 && letter.is_ascii_uppercase())
+            .then_some('_')
+            .into_iter()
+            .chain([letter.to_ascii_uppercase()])
+    });
+    letters.collect()
+}
+
+impl Group {
+    async fn describe(
+        cluster: &mut Cluster,
+        coordinator: NodeId,
+        listed: ListedGroup,
+    ) -> Result<Self, Failure> {
+        let (state, assignor, members) = members::describe(cluster, &listed).await?;
+        let place = Place::default().child("consumer-group", &listed.group_id);
+        Ok(Self { listed, coordinator, place, state, assignor, members })
+    }
+
+    fn shown(&self, links: &Links) -> Value {
+        let classic = self.members.iter().filter(|member| member.is_classic).count();
+        let fields = json!({
+            "consumer_group_id": self.listed.group_id,
+            "is_simple": self.listed.protocol_type.is_empty(),
+            "partition_assignor": self.assignor,
+            "state": constant(&self.state),
+            "type": constant(&self.listed.group_type),
+            "is_mixed_consumer_group": (1..self.members.len()).contains(&classic),
+            "coordinator": links.related(&Place::broker(self.coordinator).path),
+            "consumers": links.below(&self.place, "consumers"),
+            "lag_summary": links.below(&self.place, "lag-summary"),
+        });
+        links.resource("KafkaConsumerGroup", &self.place, fields)
+    }
+
+    fn member(&self, links: &Links, member: &Member) -> Value {
+        let place = self.place.child("consumer", &member.id);
+        let fields = json!({
+            "consumer_group_id": self.listed.group_id,
+            "consumer_id": member.id,
+            "instance_id": member.instance,
+            "client_id": member.client,
+            "assignments": links.below(&place, "assignments"),
+        });
+        links.resource("KafkaConsumer", &place, fields)
+    }
+
+    fn of_member(&self, links: &Links, id: &str, path: &[&str]) -> Result<Answer, Failure> {
+        let member = self.members.iter().find(|member| member.id == id);
+        let (member, own) = (
+            member.ok_or_else(|| Failure::missing("The consumer"))?,
+            self.place.child("consumer", id),
+        );
+        let assignment = |place: &TopicPartition| {
+            let fields = json!({
+                "consumer_group_id": self.listed.group_id,
+                "consumer_id": id,
+                "topic_name": place.topic,
+                "partition_id": place.partition,
+                "partition": links.related(&Place::partition(&place.topic, place.partition).path),
+                "lag": links.related(&self.lag_place(place).path),
+            });
+            let place = own.child("assignment", &place.topic).child("partition", place.partition);
+            links.resource("KafkaConsumerAssignment", &place, fields)
+        };
+        match path {
+            [] => Ok(self.member(links, member).into()),
+            ["assignments"] => links
+                .list("KafkaConsumerAssignment", &own.only("assignments").path)
+                .with(member.partitions.iter().map(assignment)),
+            ["assignments", topic, "partitions", partition] => {
+                let found = member.partitions.get(&TopicPartition::new(*topic, number(partition)?));
+                Ok(assignment(found.ok_or_else(|| Failure::missing("The assignment"))?).into())
+            }
+            _ => Err(Failure::no_route()),
+        }
+    }
+
+    /// The lags in the partitions in which the group has an offset. One whose end is unknown is an error: without it
+    /// the sum would look better than it is.
+    async fn lags(&self, cluster: &mut Cluster) -> Result<Lags, Failure> {
+        let committed = committed(cluster, &self.listed.group_id, None).await?;
+        let topics: BTreeSet<_> = committed.keys().map(|place| place.topic.clone()).collect();
+        cluster.metadata(Some(&Vec::from_iter(topics)), false).await?;
+        let times = committed
+            .keys()
+            .filter(|place| cluster.has(place))
+            .map(|place| (place.clone(), LATEST))
+            .collect();
+        let mut lags = Lags::new();
+        for (place, end) in list_offsets(cluster, &times, 0).await? {
+            let end = end?;
+            lags.extend(committed.get(&place).map(|committed| (place, (committed.offset, end))));
+        }
+        Ok(lags)
+    }
+
+    fn lag_place(&self, place: &TopicPartition) -> Place {
+        self.place.child("lag", &place.topic).child("partition", place.partition)
+    }
+
+    fn owner(&self, place: &TopicPartition) -> Option<&Member> {
+        self.members.iter().find(|member| member.partitions.contains(place))
+    }
+
+    fn lag(&self, links: &Links, place: &TopicPartition, (offset, end): (Offset, Offset)) -> Value {
+        let owner = self.owner(place);
+        let fields = json!({
+            "consumer_group_id": self.listed.group_id,
+            "topic_name": place.topic,
+            "partition_id": place.partition,
+            "consumer_id": owner.map_or("", |member| &member.id),
+            "instance_id": owner.and_then(|member| member.instance.as_ref()),
+            "client_id": owner.map_or("", |member| &member.client),
+            "current_offset": offset,
+            "log_end_offset": end,
+            "lag": (end - offset).max(0),
+        });
+        links.resource("KafkaConsumerLag", &self.lag_place(place), fields)
+    }
+
+    fn summary(&self, links: &Links, lags: &Lags) -> Result<Value, Failure> {
+        let lags = || lags.iter().map(|(place, (offset, end))| (place, (end - offset).max(0)));
+        let (place, max) = lags()
+            .max_by_key(|(_, lag)| *lag)
+            .ok_or_else(|| Failure::missing("An offset of the group"))?;
+        let owner = self.owner(place);
+        let id = owner.map_or("", |member| &member.id);
+        let fields = json!({
+            "consumer_group_id": self.listed.group_id,
+            "max_lag_consumer_id": id,
+            "max_lag_instance_id": owner.and_then(|member| member.instance.as_ref()),
+            "max_lag_client_id": owner.map_or("", |member| &member.client),
+            "max_lag_topic_name": place.topic,
+            "max_lag_partition_id": place.partition,
+            "max_lag": max,
+            "total_lag": lags().map(|(_, lag)| lag).sum::<i64>(),
+            "max_lag_consumer": links.related(&self.place.child("consumer", id).path),
+            "max_lag_partition": links.related(&Place::partition(&place.topic, place.partition).path),
+        });
+        Ok(links.resource("KafkaConsumerGroupLagSummary", &self.place.only("lag-summary"), fields))
+    }
+}

@@ -1,0 +1,144 @@
+//! The frame of resources and lists: their kinds, their addresses and their names. Pure.
+
+use std::fmt::Display;
+
+use serde_json::{Value, json};
+
+use crate::catalog::escaped;
+use crate::rest::call::{Answer, Call};
+use crate::rest::failure::Failure;
+use crate::types::{NodeId, PartitionId};
+
+/// The longest list, in bytes.
+const LIST_BYTES_MAX: usize = 64 << 20;
+
+/// A resource below its cluster.
+#[derive(Clone, Default)]
+pub(super) struct Place {
+    /// Such as `/topics/orders`.
+    pub(super) path: String,
+    /// Such as `/topic=orders`.
+    name: String,
+}
+
+impl Place {
+    pub(super) fn broker(id: NodeId) -> Self {
+        Self::default().child("broker", id)
+    }
+
+    pub(super) fn topic(topic: &str) -> Self {
+        Self::default().child("topic", topic)
+    }
+
+    pub(super) fn partition(topic: &str, partition: PartitionId) -> Self {
+        Self::topic(topic).child("partition", partition)
+    }
+
+    /// One of the resources of a kind below this one. The path has the kind in the plural.
+    pub(super) fn child(&self, kind: &str, id: impl Display) -> Self {
+        let id = escaped(&id.to_string());
+        Self {
+            path: format!("{}/{kind}s/{id}", self.path),
+            name: format!("{}/{kind}={id}", self.name),
+        }
+    }
+
+    /// The only resource of a kind below this one.
+    pub(super) fn only(&self, kind: &str) -> Self {
+        Self { path: format!("{}/{kind}", self.path), name: format!("{}/{kind}", self.name) }
+    }
+}
+
+/// The addresses of one cluster, as the caller reaches it.
+pub(super) struct Links {
+    clusters: String,
+    id: String,
+}
+
+impl Links {
+    pub(super) fn new(call: &Call<'_>) -> Self {
+        let prefix = if call.head.path.starts_with("/kafka/") { "/kafka" } else { "" };
+        let clusters = format!("{}{prefix}/v3/clusters", call.base_url);
+        Self { clusters, id: call.shared.registry.cluster_id().to_owned() }
+    }
+
+    fn url(&self, path: &str) -> String {
+        format!("{}/{}{path}", self.clusters, self.id)
+    }
+
+    pub(super) fn related(&self, path: &str) -> Value {
+        json!({"related": self.url(path)})
+    }
+
+    pub(super) fn below(&self, place: &Place, path: &str) -> Value {
+        self.related(&format!("{}/{path}", place.path))
+    }
+
+    pub(super) fn resource(&self, kind: &str, place: &Place, fields: Value) -> Value {
+        let name = format!("crn:///kafka={}{}", self.id, place.name);
+        self.framed(kind, json!({"self": self.url(&place.path), "resource_name": name}), fields)
+    }
+
+    /// A resource that is found by a query, and has no name.
+    pub(super) fn unnamed(&self, kind: &str, path: &str, fields: Value) -> Value {
+        self.framed(kind, json!({"self": self.url(path)}), fields)
+    }
+
+    fn framed(&self, kind: &str, metadata: Value, fields: Value) -> Value {
+        let mut resource = json!({"kind": kind, "metadata": metadata, "cluster_id": self.id});
+        if let (Some(all), Value::Object(fields)) = (resource.as_object_mut(), fields) {
+            all.extend(fields);
+        }
+        resource
+    }
+
+    /// An empty list of resources of a kind.
+    pub(super) fn list(&self, kind: &str, path: &str) -> List {
+        List::new(kind, &self.url(path))
+    }
+
+    pub(super) fn of_clusters(&self) -> List {
+        List::new("KafkaCluster", &self.clusters)
+    }
+}
+
+/// A list that is written as it grows: as a tree of values it would take ten times the memory.
+pub(super) struct List(Vec<u8>);
+
+impl List {
+    fn new(kind: &str, url: &str) -> Self {
+        Self(
+            format!(
+                r#"{{"kind":"{kind}List","metadata":{},"data":["#,
+                json!({"self": url, "next": null})
+            )
+            .into_bytes(),
+        )
+    }
+
+    pub(super) fn extend(
+        &mut self,
+        resources: impl IntoIterator<Item = Value>,
+    ) -> Result<(), Failure> {
+        for resource in resources {
+            if self.0.len() > LIST_BYTES_MAX {
+                return Err(Failure::wrong(
+                    "The list is too long for one answer. Ask for its parts.",
+                ));
+            }
+            let comma = if self.0.ends_with(b"[") { "" } else { "," };
+            self.0.extend(format!("{comma}{resource}").bytes());
+        }
+        Ok(())
+    }
+
+    /// The answer with these last resources.
+    pub(super) fn with(
+        mut self,
+        resources: impl IntoIterator<Item = Value>,
+    ) -> Result<Answer, Failure> {
+        self.extend(resources)?;
+        self.0.extend(b"]}");
+        Ok(Answer::new(200, self.0))
+    }
+}

@@ -1,0 +1,373 @@
+//! Producing in version 3: a stream of records with an answer for each, or a batch of them.
+//!
+//! Each record names its own form and schema, and fails alone. The records of a stream that have come together are
+//! written together. A stream reads on only when their answers are on the way, so a slow reader slows its own sender.
+
+use std::collections::{HashMap, HashSet};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use base64::Engine;
+use bytes::{Buf, Bytes};
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout};
+
+use super::splitter::Splitter;
+use crate::api::schemas::Caller;
+use crate::catalog::{Choice, Naming, Part, Source as _};
+use crate::http::Upload;
+use crate::local_registry::Schemas;
+use crate::rest::call::{Answer, Call, STREAM_MAX, from_json, no_body};
+use crate::rest::failure::Failure;
+use crate::rest::payload::{BASE64, Embedded, Encoder};
+use crate::rest::producer::{Outgoing, Target, Written};
+use crate::rest::room::{self, BODY_MAX, Few, Room};
+use crate::rest::time::{self, Time};
+use crate::rest::{CALL_MAX, Shared};
+use crate::types::{Millis, PartitionId};
+
+/// The most records and bytes of a stream that are written together, and how long the first waits for more.
+const GROUP_RECORDS: usize = 1_000;
+const GROUP_BYTES: usize = 1 << 20;
+const LINGER: Duration = Duration::from_millis(2);
+/// How many groups of answers wait for a client that is still sending.
+const GROUPS_AHEAD: usize = 16;
+/// How long a stream may be silent between two records.
+const SILENCE_MAX: Duration = Duration::from_secs(300);
+/// The longest id of an entry in a batch.
+const ID_BYTES_MAX: usize = 80;
+
+/// A misspelt field must not turn a record into a tombstone.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Record {
+    /// Only in a batch.
+    id: Option<String>,
+    partition_id: Option<PartitionId>,
+    headers: Option<Few<Header>>,
+    key: Option<Data>,
+    value: Option<Data>,
+    timestamp: Option<Time>,
+}
+
+#[derive(Deserialize)]
+struct Header {
+    name: String,
+    value: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Data {
+    r#type: Option<String>,
+    subject: Option<String>,
+    subject_name_strategy: Option<String>,
+    schema_id: Option<i32>,
+    schema_version: Option<i64>,
+    schema: Option<String>,
+    data: Option<Box<RawValue>>,
+}
+
+#[derive(Deserialize)]
+struct Batch {
+    entries: Few<Record>,
+}
+
+pub(super) async fn batch(call: &Call<'_>, topic: &str) -> Result<Answer, Failure> {
+    let records = call.read::<Batch>()?.entries.0;
+    let ids: Vec<_> = records.iter().filter_map(|record| record.id.clone()).collect();
+    let valid: HashSet<_> =
+        ids.iter().filter(|id| (1..=ID_BYTES_MAX).contains(&id.len())).collect();
+    if records.is_empty() || valid.len() < records.len() {
+        return Err(Failure::new(
+            42208,
+            format!(
+                "A batch needs entries, each with an id of its own of 1 to {ID_BYTES_MAX} bytes."
+            ),
+        ));
+    }
+    let (mut successes, mut failures) = (Vec::new(), Vec::new());
+    let outcomes =
+        write(call.shared, call.caller, topic, records.into_iter().map(Ok).collect()).await?;
+    for (id, outcome) in ids.into_iter().zip(outcomes) {
+        let (list, mut entry) = match outcome {
+            Ok(entry) => (&mut successes, entry),
+            Err(failure) => (&mut failures, failure.to_json()),
+        };
+        entry["id"] = id.into();
+        list.push(entry);
+    }
+    Ok(Answer::json(207, &json!({"successes": successes, "failures": failures})))
+}
+
+/// Answers at once after the first records, and goes on in a task of its own.
+pub(in crate::rest) async fn stream(
+    call: &Call<'_>,
+    topic: &str,
+    upload: Upload,
+) -> Result<Answer, Failure> {
+    let mut stream = Stream {
+        shared: call.shared.clone(),
+        caller: call.caller.clone(),
+        topic: topic.to_owned(),
+        upload,
+        splitter: Splitter::default(),
+        unread: Bytes::new(),
+        end: Instant::now() + STREAM_MAX,
+    };
+    // A client that has sent `Expect: 100-continue` is told to go on only by a read before the answer.
+    let first = stream.group(BODY_MAX).await;
+    if first.objects.is_empty() {
+        return Err(first.end.and_then(Result::err).unwrap_or_else(no_body));
+    }
+    let (pieces, answer) = mpsc::channel(GROUPS_AHEAD);
+    actix_rt::spawn(Box::pin(stream.run(first, pieces)));
+    Ok(Answer::streamed(answer))
+}
+
+struct Stream {
+    shared: Rc<Shared>,
+    caller: Caller,
+    topic: String,
+    upload: Upload,
+    splitter: Splitter,
+    /// The rest of the latest piece.
+    unread: Bytes,
+    end: Instant,
+}
+
+/// Records of a stream that are written together.
+struct Group {
+    objects: Vec<Vec<u8>>,
+    room: Room,
+    /// How the stream has ended behind them, if it has.
+    end: Option<Result<(), Failure>>,
+}
+
+impl Stream {
+    async fn run(mut self, mut group: Group, pieces: mpsc::Sender<Vec<u8>>) {
+        loop {
+            let count = group.objects.len();
+            let records = group.objects.drain(..).map(|object| from_json(&object)).collect();
+            let late = |_| {
+                Failure::passing(
+                    "The record has taken too long. It may or may not have been written.",
+                )
+            };
+            let written =
+                timeout(CALL_MAX, write(&self.shared, &self.caller, &self.topic, records)).await;
+            let outcomes = written
+                .map_err(late)
+                .and_then(|it| it)
+                .unwrap_or_else(|failure| vec![Err(failure); count]);
+            let last = group.end.clone().and_then(Result::err).map(Err);
+            let lines = outcomes.into_iter().chain(last).map(|outcome| match outcome {
+                Ok(mut written) => {
+                    written["error_code"] = 200.into();
+                    format!("{written}\r\n")
+                }
+                Err(failure) => format!("{}\r\n", failure.to_json()),
+            });
+            let text: String = lines.collect();
+            if text.is_empty()
+                || pieces.send(text.into_bytes()).await.is_err()
+                || group.end.is_some()
+            {
+                return;
+            }
+            drop(group);
+            group = self.group(SILENCE_MAX).await;
+        }
+    }
+
+    /// Waits for a record, at most for `patience`, and takes those that follow it at once.
+    async fn group(&mut self, patience: Duration) -> Group {
+        let mut group = Group { objects: Vec::new(), room: self.shared.rooms.empty(), end: None };
+        group.end = self
+            .fill(&mut group, patience)
+            .await
+            .map(|has_ended| has_ended.then_some(()))
+            .transpose();
+        group
+    }
+
+    /// Whether the body has ended.
+    async fn fill(&mut self, group: &mut Group, patience: Duration) -> Result<bool, Failure> {
+        let (mut until, mut bytes) = (self.end.min(Instant::now() + patience), 0);
+        while group.objects.len() < GROUP_RECORDS && bytes < GROUP_BYTES {
+            if Instant::now() >= self.end {
+                return Err(Failure::new(
+                    408,
+                    "A stream lasts an hour. Send the records without an answer in a new one.",
+                ));
+            }
+            let mut rest = &self.unread[..];
+            let object = self.splitter.take(&mut rest)?;
+            self.unread.advance(self.unread.len() - rest.len());
+            bytes += object.as_ref().map_or(0, Vec::len);
+            group.room.grow_to(bytes + self.splitter.open_bytes())?;
+            if let Some(object) = object {
+                until = until.min(Instant::now() + LINGER);
+                group.objects.push(object);
+                continue;
+            }
+            if self.splitter.open_bytes() > 0 {
+                until = until.min(Instant::now() + BODY_MAX);
+            }
+            match room::piece(&mut self.upload, until).await.transpose()? {
+                Some(Some(piece)) => self.unread = piece,
+                Some(None) if self.splitter.open_bytes() > 0 => {
+                    return Err(Failure::wrong("The last record is not whole."));
+                }
+                Some(None) => return Ok(true),
+                None if group.objects.is_empty() => return Err(room::too_slow()),
+                None => break,
+            }
+        }
+        Ok(false)
+    }
+}
+
+/// Writes records, and returns the answer for each.
+async fn write(
+    shared: &Shared,
+    caller: &Caller,
+    topic: &str,
+    records: Vec<Result<Record, Failure>>,
+) -> Result<Vec<Result<Value, Failure>>, Failure> {
+    if records.iter().all(Result::is_err) {
+        return Ok(records.into_iter().filter_map(Result::err).map(Err).collect());
+    }
+    let mut client = shared.clients.lease(caller).await?;
+    let (cluster, producer) = client.parts();
+    let target = Target::find(cluster, topic).await?;
+    let mut encoders = Encoders { schemas: shared.schemas(caller), topic, known: HashMap::new() };
+    let mut prepared = Vec::new();
+    for record in records {
+        prepared.push(encoders.prepare(record).await);
+    }
+    let now = shared.clock.now();
+    let encoding = move || {
+        let mut total = 0;
+        prepared.into_iter().map(|prepared| encode(prepared?, now, &mut total)).collect::<Vec<_>>()
+    };
+    let mut outgoing = Vec::new();
+    let encoded = encoders.schemas.source.compute(encoding).await?.into_iter().map(|encoded| {
+        encoded.map(|(record, parts)| {
+            outgoing.push(record);
+            parts
+        })
+    });
+    let encoded: Vec<_> = encoded.collect();
+    let mut outcomes = producer.send(cluster, &target, &outgoing).await.into_iter();
+    let answers = encoded.into_iter().map(|parts| {
+        let parts = parts?;
+        let Written { partition, offset, timestamp } =
+            outcomes.next().expect("each record has an outcome")?;
+        let mut answer = json!({
+            "cluster_id": shared.registry.cluster_id(),
+            "topic_name": topic,
+            "partition_id": partition,
+            "offset": offset,
+            "timestamp": time::text(timestamp),
+        });
+        parts.into_iter().for_each(|(part, described)| answer[part.name()] = described);
+        Ok(answer)
+    });
+    Ok(answers.collect())
+}
+
+/// A record with the encoders of its key and its value.
+type Prepared = (Record, [Option<Encoder>; 2]);
+
+/// The encoders of one group of records. Each schema is looked up once.
+struct Encoders<'a> {
+    schemas: Schemas,
+    topic: &'a str,
+    known: HashMap<(bool, Naming, Choice), Result<Encoder, Failure>>,
+}
+
+impl Encoders<'_> {
+    async fn prepare(&mut self, record: Result<Record, Failure>) -> Result<Prepared, Failure> {
+        let record = record?;
+        let key = self.of(Part::Key, record.key.as_ref()).await?;
+        let value = self.of(Part::Value, record.value.as_ref()).await?;
+        Ok((record, [key, value]))
+    }
+
+    async fn of(&mut self, part: Part, data: Option<&Data>) -> Result<Option<Encoder>, Failure> {
+        let Some(data) = data else { return Ok(None) };
+        let form = data.r#type.as_deref().map(Embedded::named).transpose()?;
+        let names_subject = data.subject.is_some() || data.subject_name_strategy.is_some();
+        let choice = match (form, data.schema_id, data.schema_version, &data.schema) {
+            (Some(Embedded::Schema(format)), None, None, Some(text)) => {
+                let described = json!({"schema": text, "schemaType": format.name()});
+                Choice::Given { described, registers: true, normalizes: false }
+            }
+            (Some(Embedded::Schema(_)) | None, Some(id), None, None) => Choice::Id(id),
+            (Some(Embedded::Schema(_)) | None, None, version, None) => {
+                Choice::Version(version.unwrap_or(-1))
+            }
+            (Some(form), None, None, None) if !names_subject => {
+                return Ok(Some(Encoder::Plain(form)));
+            }
+            _ => {
+                return Err(Failure::wrong(
+                    "Give one of schema_id, schema_version and schema. A schema needs the type AVRO, PROTOBUF or \
+                     JSONSCHEMA, and the other types have neither a schema nor a subject.",
+                ));
+            }
+        };
+        let naming = match (&data.subject, data.subject_name_strategy.as_deref()) {
+            (Some(subject), None) => Naming::Subject(subject.clone()),
+            (None, None | Some("TOPIC_NAME")) => Naming::Topic,
+            (None, Some("RECORD_NAME")) => Naming::Record,
+            (None, Some("TOPIC_RECORD_NAME")) => Naming::TopicRecord,
+            _ => {
+                return Err(Failure::wrong(
+                    "Give a subject, or as subject_name_strategy TOPIC_NAME, RECORD_NAME or TOPIC_RECORD_NAME.",
+                ));
+            }
+        };
+        let key = (part == Part::Key, naming, choice);
+        if let Some(known) = self.known.get(&key) {
+            return known.clone().map(Some);
+        }
+        let writer = self.schemas.writer((self.topic, part), &key.1, &key.2, None).await;
+        let encoder = writer.map(|writer| Encoder::Schema(Arc::new(writer))).map_err(Failure::from);
+        self.known.entry(key).or_insert(encoder).clone().map(Some)
+    }
+}
+
+/// The record to write, and the descriptions of its key and value for the answer.
+fn encode(
+    (record, encoders): Prepared,
+    now: Millis,
+    total: &mut usize,
+) -> Result<(Outgoing, Vec<(Part, Value)>), Failure> {
+    let headers = record.headers.into_iter().flat_map(|all| all.0).map(|Header { name, value }| {
+        let value = value.map(|value| BASE64.decode(value)).transpose();
+        Ok((name, value.map_err(|_| Failure::wrong("The value of a header is not in base64."))?))
+    });
+    let headers = headers.collect::<Result<_, Failure>>()?;
+    let (mut bytes, mut described) = ([None, None], Vec::new());
+    for (at, (part, data)) in
+        [(Part::Key, record.key), (Part::Value, record.value)].into_iter().enumerate()
+    {
+        let (Some(encoder), Some(data)) = (&encoders[at], data) else { continue };
+        bytes[at] = encoder.encode(part, data.data.as_deref(), total)?;
+        let mut about = json!({"type": encoder.form().names().0, "size": bytes[at].as_ref().map_or(0, Vec::len)});
+        if let Some(writer) = encoder.writer() {
+            about["subject"] = writer.subject.as_str().into();
+            (about["schema_id"], about["schema_version"]) =
+                (writer.id.into(), writer.version.into());
+        }
+        described.push((part, about));
+    }
+    let ([key, value], timestamp) = (bytes, record.timestamp.map_or(now, |time| time.0));
+    Ok((Outgoing { partition: record.partition_id, timestamp, key, value, headers }, described))
+}

@@ -1,0 +1,83 @@
+//! Cuts a stream of JSON objects into its objects, wherever its pieces end. Pure, and it looks at each byte once.
+
+use crate::rest::call::BOM;
+use crate::rest::failure::Failure;
+use crate::rest::payload::Quoting;
+use crate::rest::room::{BODY_BYTES_MAX, too_long};
+
+/// See the module.
+#[derive(Default)]
+pub(super) struct Splitter {
+    /// The object that has begun.
+    open: Vec<u8>,
+    depth: usize,
+    quoting: Quoting,
+}
+
+impl Splitter {
+    /// Takes bytes from the start of `piece` until an object is whole, and returns that. After an error the place of
+    /// the next object is unknown.
+    pub(super) fn take(&mut self, piece: &mut &[u8]) -> Result<Option<Vec<u8>>, Failure> {
+        while let Some((&byte, rest)) = piece.split_first() {
+            *piece = rest;
+            if self.depth == 0 && byte != b'{' {
+                if byte.is_ascii_whitespace() || BOM.contains(&byte) {
+                    continue;
+                }
+                return Err(Failure::wrong(
+                    "The body must be objects in JSON, one after the other, without commas.",
+                ));
+            }
+            if self.open.len() >= BODY_BYTES_MAX {
+                return Err(too_long());
+            }
+            self.open.push(byte);
+            match (self.quoting.covers(byte), byte) {
+                (false, b'{') => self.depth += 1,
+                (false, b'}') => self.depth -= 1,
+                _ => {}
+            }
+            if self.depth == 0 {
+                return Ok(Some(std::mem::take(&mut self.open)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The size of the object that has begun.
+    pub(super) const fn open_bytes(&self) -> usize {
+        self.open.len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn split(pieces: &[&[u8]]) -> Result<Vec<Vec<u8>>, u32> {
+        let (mut splitter, mut objects) = (Splitter::default(), Vec::new());
+        for mut piece in pieces.iter().copied() {
+            while let Some(object) = splitter.take(&mut piece).map_err(|failure| failure.code)? {
+                objects.push(object);
+            }
+        }
+        Ok(objects)
+    }
+
+    #[test]
+    fn objects_are_found_wherever_a_piece_ends() {
+        let objects = [r#"{"a":{"b":"}\"\\"}}"#, "{}", r#"{"c":["{"]}"#];
+        let text = format!("\u{feff}{}\r\n{}{} ", objects[0], objects[1], objects[2]);
+        for at in 0..text.len() {
+            let (first, second) = text.as_bytes().split_at(at);
+            assert_eq!(split(&[first, second]), Ok(objects.map(Vec::from).to_vec()), "{at}");
+        }
+    }
+
+    #[test]
+    fn other_values_and_endless_objects_are_refused() {
+        assert_eq!(split(&[b"[{}]"]), Err(400));
+        assert_eq!(split(&[b"{}}"]), Err(400));
+        assert_eq!(split(&[&vec![b'{'; BODY_BYTES_MAX + 1]]), Err(413));
+    }
+}

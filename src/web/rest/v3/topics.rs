@@ -1,0 +1,401 @@
+//! Topics, their partitions and replicas, and reassignments.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::links::{Links, Place};
+use crate::client::Cluster;
+use crate::client::cluster::Pause;
+use crate::client::offsets::{EARLIEST, LATEST, list_offsets};
+use crate::rest::call::{Answer, Call, number};
+use crate::rest::failure::{Failure, check};
+use crate::rest::room::Few;
+use crate::security::vocabulary::Operation;
+use crate::types::{NodeId, Offset, PartitionId, TopicPartition};
+use crate::wire::messages::create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic};
+use crate::wire::messages::create_topics::{
+    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
+};
+use crate::wire::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
+use crate::wire::messages::list_partition_reassignments::ListPartitionReassignmentsRequest;
+use crate::wire::messages::metadata::{
+    MetadataRequest, MetadataRequestTopic, MetadataResponsePartition, MetadataResponseTopic,
+};
+
+/// How long a change may take, in ms.
+const CHANGE_MS: i32 = 10_000;
+/// How long a change may take to reach the metadata of this broker.
+const SPREAD_MAX: Duration = Duration::from_secs(3);
+
+pub(super) async fn route(call: &Call<'_>, path: &[&str]) -> Result<Answer, Failure> {
+    let links = Links::new(call);
+    match (call.method(), path) {
+        ("GET", []) => {
+            let topics = with_operations(call, None).await?;
+            links
+                .list("KafkaTopic", "/topics")
+                .with(topics.iter().map(|topic| shown(&links, topic)))
+        }
+        ("POST", []) => create(call).await,
+        ("GET", [name]) => {
+            let topic = with_operations(call, Some(name)).await?.pop();
+            Ok(shown(&links, &checked(topic)?).into())
+        }
+        ("PATCH", [name]) => extend(call, name).await,
+        ("DELETE", [name]) => delete(call, name).await,
+        ("GET", [name, "partitions", one, "reassignment" | "reassignments"]) => {
+            reassignments(call, name, one).await
+        }
+        ("GET", [name, "partitions", rest @ ..]) => partitions(call, name, rest).await,
+        _ => Err(Failure::no_route()),
+    }
+}
+
+/// All topics that the user may see.
+pub(in crate::rest) async fn all(
+    cluster: &mut Cluster,
+) -> Result<Vec<MetadataResponseTopic>, Failure> {
+    Ok(listed(cluster.metadata(None, false).await?.topics))
+}
+
+/// In order, and without Kafka's own, as its admin client lists them.
+fn listed(mut topics: Vec<MetadataResponseTopic>) -> Vec<MetadataResponseTopic> {
+    topics.retain(|topic| !topic.is_internal);
+    topics.sort_by(|one, other| one.name.cmp(&other.name));
+    topics
+}
+
+pub(in crate::rest) async fn found(
+    cluster: &mut Cluster,
+    name: &str,
+) -> Result<MetadataResponseTopic, Failure> {
+    checked(cluster.metadata(Some(&[name.to_owned()]), false).await?.topics.pop())
+}
+
+fn checked(topic: Option<MetadataResponseTopic>) -> Result<MetadataResponseTopic, Failure> {
+    let mut topic = topic.ok_or_else(|| Failure::missing("The topic"))?;
+    check(topic.error_code, None)?;
+    topic.partitions.sort_by_key(|one| one.partition_index);
+    Ok(topic)
+}
+
+pub(in crate::rest) fn partition_of(
+    topic: &MetadataResponseTopic,
+    partition: PartitionId,
+) -> Result<&MetadataResponsePartition, Failure> {
+    let found = topic.partitions.iter().find(|one| one.partition_index == partition);
+    found.ok_or_else(|| Failure::missing(format!("The partition {partition}")))
+}
+
+/// The first and the next offset of a partition.
+pub(in crate::rest) async fn bounds(
+    cluster: &mut Cluster,
+    topic: &str,
+    partition: PartitionId,
+) -> Result<[Offset; 2], Failure> {
+    let mut bounds = [EARLIEST, LATEST];
+    for bound in &mut bounds {
+        let times = BTreeMap::from([(TopicPartition::new(topic, partition), *bound)]);
+        let offset = list_offsets(cluster, &times, 0).await?.into_values().next();
+        *bound = offset.ok_or_else(|| Failure::missing("The partition"))??;
+    }
+    Ok(bounds)
+}
+
+/// One topic or all, with the user's rights on each if the query asks for them.
+async fn with_operations(
+    call: &Call<'_>,
+    name: Option<&str>,
+) -> Result<Vec<MetadataResponseTopic>, Failure> {
+    let wanted = call
+        .parameter("include_authorized_operations")
+        .or_else(|| call.parameter("includeAuthorizedOperations"));
+    let request = MetadataRequest {
+        topics: name.map(|name| {
+            vec![MetadataRequestTopic { name: Some(name.to_owned()), ..Default::default() }]
+        }),
+        allow_auto_topic_creation: false,
+        include_topic_authorized_operations: wanted
+            .is_some_and(|text| text.eq_ignore_ascii_case("true")),
+        ..Default::default()
+    };
+    let topics = call.client().await?.cluster().ask(&request).await?.topics;
+    Ok(if name.is_some() { topics } else { listed(topics) })
+}
+
+fn shown(links: &Links, topic: &MetadataResponseTopic) -> Value {
+    let replicas = topic.partitions.first().map_or(0, |first| first.replica_nodes.len());
+    let mut shown = sketch(
+        links,
+        topic.name.as_deref().unwrap_or_default(),
+        json!(topic.partitions.len()),
+        json!(replicas),
+    );
+    let allowed = (0..31).filter(|code| topic.topic_authorized_operations & 1 << code != 0);
+    shown["authorized_operations"] =
+        allowed.filter_map(Operation::from_code).map(Operation::name).collect();
+    shown["is_internal"] = topic.is_internal.into();
+    shown
+}
+
+fn sketch(links: &Links, name: &str, partitions: Value, replicas: Value) -> Value {
+    let place = Place::topic(name);
+    let fields = json!({
+        "topic_name": name,
+        "is_internal": false,
+        "replication_factor": replicas,
+        "partitions_count": partitions,
+        "partitions": links.below(&place, "partitions"),
+        "configs": links.below(&place, "configs"),
+        "partition_reassignments": links.below(&place, "partitions/-/reassignment"),
+        "authorized_operations": [],
+    });
+    links.resource("KafkaTopic", &place, fields)
+}
+
+/// Waits a moment until this broker's metadata has a topic with so many partitions, so that the next call sees it.
+async fn spread(cluster: &mut Cluster, name: &str, is_done: impl Fn(usize) -> bool) {
+    let mut pause = Pause::until(SPREAD_MAX);
+    loop {
+        let count = match found(cluster, name).await {
+            Ok(topic) => topic.partitions.len(),
+            Err(failure) if failure.code == Failure::NO_TOPIC => 0,
+            Err(_) => return,
+        };
+        if is_done(count) || !pause.again().await {
+            return;
+        }
+    }
+}
+
+#[derive(Deserialize)]
+struct Creation {
+    topic_name: String,
+    partitions_count: Option<i32>,
+    replication_factor: Option<i16>,
+    replicas_assignments: Option<BTreeMap<PartitionId, Vec<NodeId>>>,
+    configs: Option<Few<Setting>>,
+    validate_only: Option<bool>,
+}
+
+#[derive(Deserialize)]
+struct Setting {
+    name: String,
+    value: Option<String>,
+}
+
+async fn create(call: &Call<'_>) -> Result<Answer, Failure> {
+    let asked: Creation = call.read()?;
+    let assignments =
+        asked.replicas_assignments.into_iter().flatten().map(|(partition_index, broker_ids)| {
+            CreatableReplicaAssignment { partition_index, broker_ids, ..Default::default() }
+        });
+    let configs = asked.configs.into_iter().flat_map(|all| all.0);
+    let topic = CreatableTopic {
+        name: asked.topic_name.clone(),
+        num_partitions: asked.partitions_count.unwrap_or(-1),
+        replication_factor: asked.replication_factor.unwrap_or(-1),
+        assignments: assignments.collect(),
+        configs: configs
+            .map(|Setting { name, value }| CreatableTopicConfig {
+                name,
+                value,
+                ..Default::default()
+            })
+            .collect(),
+        ..Default::default()
+    };
+    let validate_only = asked.validate_only.unwrap_or(false);
+    let request = CreateTopicsRequest {
+        topics: vec![topic],
+        timeout_ms: CHANGE_MS,
+        validate_only,
+        ..Default::default()
+    };
+    let mut client = call.client().await?;
+    let made = client
+        .cluster()
+        .ask(&request)
+        .await?
+        .topics
+        .pop()
+        .ok_or_else(|| Failure::missing("The topic"))?;
+    check(made.error_code, made.error_message)?;
+    if !validate_only {
+        spread(client.cluster(), &asked.topic_name, |count| count > 0).await;
+    }
+    let topic = sketch(
+        &Links::new(call),
+        &asked.topic_name,
+        made.num_partitions.into(),
+        made.replication_factor.into(),
+    );
+    Ok(Answer::json(if validate_only { 200 } else { 201 }, &topic))
+}
+
+#[derive(Deserialize)]
+struct Extension {
+    partitions_count: i32,
+}
+
+async fn extend(call: &Call<'_>, name: &str) -> Result<Answer, Failure> {
+    let count = call.read::<Extension>()?.partitions_count;
+    let topic = CreatePartitionsTopic {
+        name: name.to_owned(),
+        count,
+        assignments: None,
+        ..Default::default()
+    };
+    let request = CreatePartitionsRequest {
+        topics: vec![topic],
+        timeout_ms: CHANGE_MS,
+        ..Default::default()
+    };
+    let mut client = call.client().await?;
+    for topic in client.cluster().ask(&request).await?.results {
+        check(topic.error_code, topic.error_message)?;
+    }
+    spread(client.cluster(), name, |known| {
+        usize::try_from(count).is_ok_and(|count| known >= count)
+    })
+    .await;
+    Ok(shown(&Links::new(call), &found(client.cluster(), name).await?).into())
+}
+
+async fn delete(call: &Call<'_>, name: &str) -> Result<Answer, Failure> {
+    let topic = DeleteTopicState { name: Some(name.to_owned()), ..Default::default() };
+    let request =
+        DeleteTopicsRequest { topics: vec![topic], timeout_ms: CHANGE_MS, ..Default::default() };
+    let mut client = call.client().await?;
+    for topic in client.cluster().ask(&request).await?.responses {
+        check(topic.error_code, topic.error_message)?;
+    }
+    spread(client.cluster(), name, |count| count == 0).await;
+    Ok(Answer::done())
+}
+
+async fn partitions(call: &Call<'_>, name: &str, path: &[&str]) -> Result<Answer, Failure> {
+    let (links, mut client) = (Links::new(call), call.client().await?);
+    let topic = found(client.cluster(), name).await?;
+    let [id, path @ ..] = path else {
+        let list = links.list("KafkaPartition", &Place::topic(name).only("partitions").path);
+        return list.with(topic.partitions.iter().map(|one| partition(&links, name, one)));
+    };
+    let one = partition_of(&topic, number(id)?)?;
+    let place = Place::partition(name, one.partition_index);
+    match path {
+        [] => Ok(partition(&links, name, one).into()),
+        ["offset"] => {
+            let [first, next] = bounds(client.cluster(), name, one.partition_index).await?;
+            let fields = json!({
+                "topic_name": name,
+                "partition_id": one.partition_index,
+                "earliest_offset": first,
+                "latest_offset": next,
+            });
+            Ok(links.resource("KafkaPartitionWithOffsets", &place.only("offset"), fields).into())
+        }
+        ["replicas"] => {
+            let list = links.list("KafkaReplica", &place.only("replicas").path);
+            list.with(one.replica_nodes.iter().map(|id| replica(&links, name, one, *id)))
+        }
+        ["replicas", id] => match number(id)? {
+            id if one.replica_nodes.contains(&id) => Ok(replica(&links, name, one, id).into()),
+            id => Err(Failure::missing(format!("A replica on the broker {id}"))),
+        },
+        _ => Err(Failure::no_route()),
+    }
+}
+
+fn partition(links: &Links, topic: &str, partition: &MetadataResponsePartition) -> Value {
+    let place = Place::partition(topic, partition.partition_index);
+    let leader = (partition.leader_id >= 0)
+        .then(|| links.related(&place.child("replica", partition.leader_id).path));
+    let fields = json!({
+        "topic_name": topic,
+        "partition_id": partition.partition_index,
+        "leader": leader,
+        "replicas": links.below(&place, "replicas"),
+        "reassignment": links.below(&place, "reassignment"),
+    });
+    links.resource("KafkaPartition", &place, fields)
+}
+
+fn replica(
+    links: &Links,
+    topic: &str,
+    partition: &MetadataResponsePartition,
+    broker: NodeId,
+) -> Value {
+    let fields = json!({
+        "topic_name": topic,
+        "partition_id": partition.partition_index,
+        "broker_id": broker,
+        "is_leader": partition.leader_id == broker,
+        "is_in_sync": partition.isr_nodes.contains(&broker),
+        "broker": links.related(&Place::broker(broker).path),
+    });
+    links.resource(
+        "KafkaReplica",
+        &Place::partition(topic, partition.partition_index).child("replica", broker),
+        fields,
+    )
+}
+
+pub(super) async fn replicas_on(call: &Call<'_>, broker: NodeId) -> Result<Answer, Failure> {
+    let (links, topics) =
+        (&Links::new(call), call.client().await?.cluster().metadata(None, false).await?.topics);
+    let replicas = topics.iter().flat_map(|topic| {
+        let here = topic.partitions.iter().filter(|one| one.replica_nodes.contains(&broker));
+        here.map(|one| replica(links, topic.name.as_deref().unwrap_or_default(), one, broker))
+    });
+    links
+        .list("KafkaReplica", &Place::broker(broker).only("partition-replicas").path)
+        .with(replicas)
+}
+
+/// The reassignments under way. A dash stands for all topics, or for all partitions.
+async fn reassignments(call: &Call<'_>, topic: &str, partition: &str) -> Result<Answer, Failure> {
+    let only: Option<PartitionId> = (partition != "-").then(|| number(partition)).transpose()?;
+    let (links, mut client) = (&Links::new(call), call.client().await?);
+    if topic != "-" {
+        found(client.cluster(), topic).await?;
+    }
+    let request = ListPartitionReassignmentsRequest {
+        timeout_ms: CHANGE_MS,
+        topics: None,
+        ..Default::default()
+    };
+    let answer = client.cluster().ask(&request).await?;
+    check(answer.error_code, answer.error_message)?;
+    let mut all =
+        answer.topics.iter().filter(|one| topic == "-" || one.name == topic).flat_map(|topic| {
+            let wanted = topic
+                .partitions
+                .iter()
+                .filter(|one| only.is_none_or(|only| only == one.partition_index));
+            wanted.map(|one| {
+                let place = Place::partition(&topic.name, one.partition_index);
+                let fields = json!({
+                    "topic_name": topic.name,
+                    "partition_id": one.partition_index,
+                    "adding_replicas": one.adding_replicas,
+                    "removing_replicas": one.removing_replicas,
+                    "replicas": links.below(&place, "replicas"),
+                });
+                links.resource("KafkaReassignment", &place.only("reassignment"), fields)
+            })
+        });
+    match only {
+        Some(_) => Ok(all
+            .next()
+            .ok_or_else(|| Failure::missing("A reassignment of the partition"))?
+            .into()),
+        None => links
+            .list("KafkaReassignment", &Place::topic(topic).only("partitions/-/reassignment").path)
+            .with(all),
+    }
+}
