@@ -7,11 +7,22 @@ from collections.abc import Callable, Iterator
 import pytest
 from node import Node
 
+from web import RegistryNode
+
 
 @pytest.fixture(scope="session")
 def node() -> Iterator[Node]:
     with tempfile.TemporaryDirectory() as directory:
         running = Node(os.path.join(directory, "data"), "num.partitions=4").start()
+        yield running
+        running.stop()
+
+
+@pytest.fixture(scope="session")
+def registry_node() -> Iterator[RegistryNode]:
+    """A node for the tests of schemas and of records over HTTP. Each has topics and subjects of its own."""
+    with tempfile.TemporaryDirectory() as directory:
+        running = RegistryNode(os.path.join(directory, "data")).start()
         yield running
         running.stop()
 

@@ -1,5 +1,6 @@
 """The console in a real browser. Skipped where Chromium or its driver is not installed."""
 
+import json
 import os
 import shutil
 from collections.abc import Callable, Iterator
@@ -19,6 +20,8 @@ from selenium.webdriver.common.keys import Keys
 from selenium.webdriver.remote.webelement import WebElement
 from selenium.webdriver.support.ui import Select
 
+from web import RegistryNode
+
 CHROMIUM, DRIVER = shutil.which("chromium"), shutil.which("chromedriver")
 pytestmark = pytest.mark.skipif(not (CHROMIUM and DRIVER), reason="there is no Chromium")
 
@@ -27,6 +30,7 @@ TOPICS = 1000
 # or the focus has moved to the new one.
 DRAWN_ANEW = (StaleElementReferenceException, ElementNotInteractableException)
 PAGES = ["", "topics", "groups", "brokers", "brokers/1", "brokers/1/loggers", "security", "transactions", "actors"]
+PAGES += ["schemas"]
 MARKUP = "<img src=x onerror=\"document.title='caught'\"><script>document.title='caught'</script>&amp;"
 # JSON that changes when it is parsed and printed, and a timestamp that a JavaScript number cannot hold.
 EXACT = r'{"id":9007199254740993,"price":1.10,"a":1,"a":[],"2":"\u00e9,  {"}'
@@ -205,6 +209,45 @@ def test_texts_of_users_are_never_markup(page: Browser) -> None:
     assert MARKUP in page.text("h1")
     assert page.driver.title != "caught"
     assert page.driver.find_elements(By.CSS_SELECTOR, "main img, main script") == []
+
+
+def test_schemas_decode_records_and_are_compared_and_checked(browser: Browser, tmp_path: Path) -> None:
+    node = RegistryNode(str(tmp_path / "data")).start()
+    try:
+        assert node.process.stdout
+        browser.url = str(node.process.stdout.readline()).split(": ")[1].strip()
+        fields: list[Any] = [{"name": "item", "type": "string", "doc": MARKUP}]
+        for more in ([], [{"name": "note", "type": ["null", "string"], "default": None}]):
+            schema = json.dumps({"type": "record", "name": "Order", "fields": fields + more})
+            node.web.ok("POST", f"/subjects/{quote(MARKUP, safe='')}/versions", {"schema": schema})
+        records = [{"value": {"item": "tea" * 1000, "note": None}}, {"value": {"item": MARKUP, "note": "hot"}}]
+        node.web.ok("POST", "/topics/orders", {"value_schema": schema, "records": records}, "avro")
+
+        browser.open("topics/orders")
+        browser.shows('{"item":"teatea')
+        browser.button("1").click()
+        browser.shows('"note": "hot"')
+        browser.find("schema 2", By.LINK_TEXT).click()
+        browser.shows("orders-value")
+        browser.find(MARKUP, By.LINK_TEXT).click()
+        browser.shows("Compatibility: BACKWARD")
+        browser.shows('"name": "note"', ".diff")
+        assert browser.text(".diff del") == "" and MARKUP in browser.text("h1")
+
+        browser.find("Check a new version", By.LINK_TEXT).click()
+        browser.shows("Nothing is registered")
+        browser.button("Check").click()
+        browser.shows("There is no difference")
+        browser.find("textarea").clear()
+        browser.find("textarea").send_keys(schema.replace('"item"', '"article"'))
+        browser.button("Check").click()
+        browser.shows("not compatible")
+        assert "article" in browser.text(".reasons") and '"item"' in browser.text(".diff del")
+        assert browser.driver.title != "caught"
+        assert browser.driver.find_elements(By.CSS_SELECTOR, "main img, main script") == []
+        assert browser.complaints() == []
+    finally:
+        node.end()
 
 
 def test_records_are_searched_and_read_on(page: Browser) -> None:

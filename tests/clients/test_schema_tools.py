@@ -1,0 +1,102 @@
+"""`vltava schemas`, and the console's producer and consumer with schemas."""
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from web import RegistryNode, tool
+
+MONEY = {"type": "record", "name": "shop.Money", "fields": [{"name": "cents", "type": "int"}]}
+PRICE = {"name": "price", "type": "shop.Money"}
+USES = ["--reference", "shop.Money=shop/money"]
+
+
+def saved(file: Path, *fields: Any) -> Path:
+    """An order's schema, as Windows saves texts."""
+    text = json.dumps({"type": "record", "name": "shop.Order", "fields": fields}, indent=2)
+    file.write_text(text, encoding="utf-16", newline="\r\n")
+    return file
+
+
+def schemas(node: RegistryNode, *arguments: str | Path, code: int = 0, given: str = "") -> str:
+    done = tool("schemas", "--registry", node.web.url, *arguments, given=given)
+    assert done.returncode == code, done
+    return done.stdout + done.stderr
+
+
+def test_schemas_are_checked_compared_and_moved_to_another_registry(tmp_path: Path) -> None:
+    old, new = (RegistryNode(str(tmp_path / name)).start() for name in ("old", "new"))
+    try:
+        schemas(old, "register", "shop/money", "-", "--type", "avro", given=json.dumps(MONEY))
+        assert (
+            schemas(old, "register", "orders", saved(tmp_path / "1.avsc", PRICE), *USES) == "orders: version 1, id 2\n"
+        )
+        breaking = saved(tmp_path / "2.json", PRICE, {"name": "count", "type": "int"})
+        for command in ("check", "register"):
+            said = schemas(old, command, "orders", breaking, *USES, code=1)
+            assert "'count'" in said and "errorType" not in said
+        assert '+      "name": "count",' in schemas(old, "diff", "orders", "--file", breaking, *USES)
+        assert schemas(old, "level", "orders", "--set", "none") == "NONE\n"
+        schemas(old, "register", "orders", breaking, *USES)
+        schemas(old, "register", ":.test:orders", saved(tmp_path / "3.avsc"))
+        assert not json.loads(schemas(old, "diff", "orders", "--json"))["same"]
+        assert schemas(old, "delete", "orders", "1") == "orders: deleted version 1\n"
+        history = [line.split() for line in schemas(old, "history", "orders").splitlines()[1:]]
+        assert history == [["1", "2", "AVRO", "deleted"], ["2", "3", "AVRO", "live", "+4", "-0"]]
+        assert json.loads(schemas(old, "show", "--id", "1"))["name"] == "Money"
+        assert schemas(old, "mode", "orders", "--set", "readonly") == "READONLY\n"
+        assert "is for delete" in schemas(old, "list", "--permanent", code=2)
+        assert "no such file" in schemas(old, "check", "orders", tmp_path / "none.avsc", code=1)
+
+        schemas(old, "export", tmp_path / "all.json")
+        for imported in (4, 0):
+            assert json.loads(schemas(new, "import", tmp_path / "all.json", "--json"))["imported"] == imported
+            assert schemas(new, "export") == schemas(old, "export")
+        assert [one["subject"] for one in json.loads(schemas(new, "list", "sh", "--json"))] == ["shop/money"]
+        assert schemas(new, "mode", "orders", "--unset") == "READWRITE\n"
+        assert schemas(new, "level", "orders", "--unset") == "BACKWARD\n"
+        other = (tmp_path / "all.json").read_text().replace('"id": 3', '"id": 30')
+        assert "nothing is imported" in schemas(new, "import", "-", given=other, code=1)
+        new.stop()
+        assert "does not answer" in schemas(new, "list", code=3)
+    finally:
+        old.end()
+        new.end()
+
+
+@pytest.mark.parametrize(
+    ("form", "properties"),
+    [
+        ("avro", [f"value.schema={json.dumps(MONEY)}"]),
+        ("json-schema", ['value.schema={"properties": {"cents": {"type": "integer"}}}']),
+        (
+            "protobuf",
+            [
+                'value.schema=syntax = "proto3"; message First {} message Money { int32 cents = 1; }',
+                "value.schema.full.name=Money",
+            ],
+        ),
+    ],
+)
+def test_the_console_tools_write_and_read(registry_node: RegistryNode, form: str, properties: list[str]) -> None:
+    topic = ["--bootstrap-server", registry_node.address, "--topic", f"console-{form}"]
+    registry = f"schema.registry.url={registry_node.web.url}"
+    kafka = "org.apache.kafka.common.serialization."
+    given = [registry, "parse.key=true", f"key.serializer={kafka}StringSerializer", "null.marker=NULL", *properties]
+    lines = 'a\t{"cents": 1}\r\n\r\nb\tNULL\nc\t{"cents": "many"}\n'
+    produced = tool(f"{form}-console-producer", *topic, *(f"--reader-property={one}" for one in given), given=lines)
+    assert produced.returncode == 1 and "The value in line 4 does not fit" in produced.stderr, produced
+    assert tool("console-producer", *topic, given="plain\n").returncode == 0
+
+    given = [registry, "print.key=true", f"key.deserializer={kafka}StringDeserializer", "print.schema.ids=true"]
+    options = [*topic, "--partition=0", "--offset=0", "--max-messages=3"]
+    options += [f"--formatter-property={one}" for one in given]
+    number = registry_node.web.ok("GET", f"/subjects/console-{form}-value/versions/1")["id"]
+    consumed = tool(f"{form}-console-consumer", *options)
+    assert consumed.stdout == f'a\t{{"cents":1}}\t{number}\nb\tnull\tnull\n', consumed
+    assert consumed.returncode == 1 and "at offset 2" in consumed.stderr
+    formatter = ["--formatter", "io.confluent.kafka.formatter.AvroMessageFormatter", "--skip-message-on-error"]
+    skipping = tool("console-consumer", *options, *formatter)
+    assert (skipping.returncode, skipping.stdout) == (0, consumed.stdout)
