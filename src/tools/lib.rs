@@ -1,6 +1,10 @@
 //! The commands that talk to a cluster or read its files. They need no node, and compile beside it.
 
+// The futures of the consumer are nested deeply.
+#![recursion_limit = "256"]
+
 use vltava_cluster::{metadata, quota, security};
+use vltava_formats::{catalog, schema};
 use vltava_network::{client, http, sasl, tls, transport};
 use vltava_protocol::{clock, encoding, error, java, random, re2, types, wire};
 use vltava_runtime::{config, host_name};

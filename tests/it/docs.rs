@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use crate::tidy::{crates, modules};
 
-const PAGES: [&str; 14] = [
+const PAGES: [&str; 16] = [
     "README.md",
     "CONTRIBUTING.md",
     "ARCHITECTURE.md",
@@ -14,11 +14,13 @@ const PAGES: [&str; 14] = [
     "docs/containers.md",
     "docs/development.md",
     "docs/differences.md",
+    "docs/http.md",
     "docs/install.md",
     "docs/metrics.md",
     "docs/operations.md",
     "docs/performance.md",
     "docs/queues.md",
+    "docs/schemas.md",
     "docs/security.md",
 ];
 

@@ -15,8 +15,12 @@ use super::guard;
 use super::reply::Reply;
 use super::sessions::{Session, Sessions};
 use super::{files, routes};
+use crate::api::schemas::{Caller, Registry};
+use crate::catalog::Cache;
 use crate::clock::Clock;
 use crate::http::Head;
+use crate::local_registry::{self, Schemas};
+use crate::principal::Principal;
 use crate::supervision::StatusTree;
 use crate::types::NodeId;
 
@@ -34,6 +38,8 @@ pub struct Node {
     pub status: StatusTree,
     /// The time.
     pub clock: Clock,
+    /// The schema registry; none only in tests.
+    pub registry: Option<Registry>,
 }
 
 /// See the module.
@@ -47,6 +53,7 @@ pub(super) struct Service {
     cookie: String,
     has_tls: bool,
     unread_kib: Arc<Semaphore>,
+    parsed_schemas: Cache,
 }
 
 #[derive(Deserialize)]
@@ -65,7 +72,16 @@ impl Service {
         let sessions = Sessions::new(gate.needs_login(), node.clock.monotonic());
         let (cookie, unread_kib) =
             (format!("vltava-console-{port}"), Arc::new(Semaphore::new(UNREAD_KIB_MAX as usize)));
-        Self { gate, node, sessions, names, cookie, has_tls, unread_kib }
+        Self {
+            gate,
+            node,
+            sessions,
+            names,
+            cookie,
+            has_tls,
+            unread_kib,
+            parsed_schemas: Cache::default(),
+        }
     }
 
     /// Room for an answer of this size until its browser has read it; none while others take too much. The longest one
@@ -132,8 +148,9 @@ impl Service {
                 ..Ok(json!({})).into()
             };
         }
+        let schemas = self.schemas(&session, peer);
         let answer = session.with_cluster(&self.gate, async |cluster| {
-            routes::answer(name, cluster, body, &self.node).await
+            routes::answer(name, cluster, body, &self.node, schemas.as_ref()).await
         });
         let answer = match name {
             "counters" => session.counters(&self.node.clock, answer).await,
@@ -144,6 +161,18 @@ impl Service {
             self.sessions.log_out(cookie);
         }
         answer.into()
+    }
+
+    /// The schemas that the user of a session may see; none if the cluster has no registry.
+    fn schemas(&self, session: &Session, peer: IpAddr) -> Option<Schemas> {
+        let registry = self.node.registry.as_ref().filter(|registry| registry.is_used())?;
+        let principal = if session.user.is_empty() {
+            Principal::anonymous()
+        } else {
+            Principal::of(&session.user)
+        };
+        let caller = Caller { principal, address: peer.to_canonical() };
+        Some(local_registry::schemas(registry, &caller, &self.parsed_schemas))
     }
 
     fn describe(&self, session: Option<&Session>) -> Value {
@@ -193,7 +222,8 @@ pub(super) mod tests {
         let listener = gate::listener(&config).expect("there is one");
         let gate = Gate::new(&config, listener, "127.0.0.1:1".to_owned()).expect("it is usable");
         let clock = Clock::manual(0);
-        let node = Node { id: 1, status: StatusTree::new("node", clock.clone()), clock };
+        let node =
+            Node { id: 1, status: StatusTree::new("node", clock.clone()), clock, registry: None };
         Service::new(Arc::new(gate), node, Vec::new(), (8080, false))
     }
 

@@ -10,5 +10,6 @@ pub(super) mod rebalance;
 pub(super) mod roll;
 mod rolling;
 pub(super) mod takeover;
+pub(super) mod schemas;
 pub(super) mod units;
 pub(super) mod why;
