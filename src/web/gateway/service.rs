@@ -149,7 +149,8 @@ impl Service {
             return Reply { headers, ..reply(head, Answer { status: 200, body }, None) };
         }
         let answer = self.call(head, upload, caller).await.unwrap_or_else(|refusal| refusal);
-        match room(&self.answers, answer.body.len()).await {
+        // An answer must not wait for room: it takes its memory already.
+        match room(&self.answers, answer.body.len(), Duration::ZERO).await {
             Ok(room) => reply(head, answer, room),
             Err(busy) => reply(head, busy, None),
         }
@@ -160,7 +161,7 @@ impl Service {
             Some(_) => BODY_BYTES_MAX,
             None => head.header("Content-Length").and_then(|bytes| bytes.parse().ok()).unwrap_or(0),
         };
-        let _room = room(&self.bodies, announced.min(BODY_BYTES_MAX)).await?;
+        let _room = room(&self.bodies, announced.min(BODY_BYTES_MAX), WAIT_MAX).await?;
         let body = upload.read(BODY_BYTES_MAX, BODY_MAX).await.map_err(|unread| match unread {
             Unread::TooLong => Answer::error(
                 42209,
@@ -180,11 +181,15 @@ impl Service {
 }
 
 /// Room for so many bytes; a small number needs none. The largest one has the room alone.
-async fn room(all: &Arc<Semaphore>, bytes: usize) -> Result<Option<OwnedSemaphorePermit>, Answer> {
+async fn room(
+    all: &Arc<Semaphore>,
+    bytes: usize,
+    wait: Duration,
+) -> Result<Option<OwnedSemaphorePermit>, Answer> {
     if bytes <= SMALL_BYTES_MAX {
         return Ok(None);
     }
-    match timeout(WAIT_MAX, all.clone().acquire_many_owned(bytes.min(ROOM_BYTES) as u32)).await {
+    match timeout(wait, all.clone().acquire_many_owned(bytes.min(ROOM_BYTES) as u32)).await {
         Ok(Ok(room)) => Ok(Some(room)),
         _ => Err(Answer::error(50301, "Too many large requests are under way: try again")),
     }
