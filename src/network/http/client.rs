@@ -1,16 +1,19 @@
-//! Requests to another server, each on a connection of its own, and answers of a bounded size.
+//! Requests to another server, and answers of a bounded size. Each has a connection of its own, unless the endpoint
+//! keeps them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
+use hyper::body::Body as _;
 use hyper::client::conn::http1::{Builder, Connection, SendRequest};
 use hyper::header::HeaderMap;
 use hyper_util::rt::TokioIo;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
+use super::kept::Kept;
 use super::proxy::{Proxies, Proxy};
 use super::{Stream, Url, explain};
 use crate::config::java_switch;
@@ -20,8 +23,12 @@ use crate::types::host_port;
 
 /// The time to connect, and that for the answer, where no setting says otherwise.
 pub const TIMEOUT: Duration = Duration::from_secs(10);
+/// The beginning of the error for an answer beyond [`Message::answer_max`].
+pub const TOO_LONG: &str = "the answer is too long";
 /// The largest answer with a token or with keys.
 const ANSWER_MAX: usize = 1 << 20;
+/// The most room that is reserved for an answer before its bytes arrive. Pages that are never written cost nothing.
+const RESERVE_MAX: usize = 8 << 20;
 /// As in Java.
 const REDIRECTIONS_MAX: usize = 20;
 /// Headers of each request that has no others of these names. Firewalls refuse requests without the first two.
@@ -41,6 +48,8 @@ pub struct Endpoint {
     /// Trusted authorities. None for `http:`.
     tls: Option<tls::Client>,
     pub(super) proxies: Proxies,
+    /// None if each connection ends with its request.
+    kept: Option<Kept<Ends>>,
 }
 
 /// Any request.
@@ -100,7 +109,13 @@ impl Endpoint {
         if let Err(why) = proxies.choose(&url) {
             tracing::warn!("{why}");
         }
-        Ok(Self { url, tls, proxies })
+        Ok(Self { url, tls, proxies, kept: None })
+    }
+
+    /// The same server, with connections that [`call`](Self::call) uses again. A request that fails on such a
+    /// connection is sent once more on a new one, so it must be harmless to repeat.
+    pub fn keeping_connections(self) -> Self {
+        Self { kept: Some(Kept::default()), ..self }
     }
 
     /// The same server without any proxy.
@@ -189,7 +204,16 @@ impl Endpoint {
         [connect, answer]: [Duration; 2],
     ) -> Result<Response, String> {
         // In a tunnel the request is for the server alone.
-        let request = outgoing(url, message, proxy.filter(|_| !url.is_secure))?;
+        let request = || outgoing(url, message, proxy.filter(|_| !url.is_secure));
+        let kept = self.kept.as_ref().filter(|_| *url == self.url);
+        if let Some(ends) = kept.and_then(Kept::take) {
+            let again = exchange(ends, request()?, message.answer_max, kept);
+            // The server may have closed the connection while it was idle.
+            if let Ok(response) = timeout(answer, again).await.map_err(|_| "no answer in time")? {
+                return Ok(response);
+            }
+        }
+        let request = request()?;
         let next = proxy.map_or(url, |proxy| &proxy.url);
         let connecting = async {
             let addresses = dial::addresses((next.host.as_str(), next.port)).await?;
@@ -207,7 +231,7 @@ impl Endpoint {
                 let secure = connector.connect(tls.server_name(&url.host)?, stream).await;
                 stream = Box::new(secure.map_err(|error| tls::explain(&error))?);
             }
-            exchange(stream, request, message.answer_max).await
+            exchange(begin(stream).await?, request, message.answer_max, kept).await
         };
         let response = timeout(answer, answered).await.map_err(|_| "no answer in time")??;
         // After an error of this server another address may do better.
@@ -275,21 +299,28 @@ async fn tunnel(
     Ok(parts.io.into_inner())
 }
 
+/// Sends a request and reads its answer. Then the connection goes to `kept`, if it is fit for another request.
 async fn exchange(
-    stream: Box<dyn Stream>,
-    request: Outgoing,
+    (mut sender, connection): Ends,
+    mut request: Outgoing,
     answer_max: usize,
+    kept: Option<&Kept<Ends>>,
 ) -> Result<Response, String> {
-    let (mut sender, connection) = begin(stream).await?;
+    if kept.is_some() {
+        request.headers_mut().remove("connection");
+    }
+    let mut connection = Some(connection);
     let asking = async {
+        sender.ready().await.map_err(|error| explain(&error))?;
         let response = sender.send_request(request).await.map_err(|error| explain(&error))?;
         let (head, mut incoming) = response.into_parts();
-        let mut body = Vec::new();
+        let announced = usize::try_from(incoming.size_hint().lower()).unwrap_or(usize::MAX);
+        let mut body = Vec::with_capacity(announced.min(answer_max).min(RESERVE_MAX));
         while let Some(frame) = incoming.frame().await {
             let frame = frame.map_err(|error| format!("the answer is cut: {}", explain(&error)))?;
             let piece = frame.into_data().unwrap_or_default();
             if body.len() + piece.len() > answer_max {
-                return Err("the answer is too long".to_owned());
+                return Err(TOO_LONG.to_owned());
             }
             body.extend_from_slice(&piece);
         }
@@ -297,12 +328,21 @@ async fn exchange(
     };
     let driving = async {
         // The request or its answer gets each error that matters.
-        let _ = connection.await;
+        if let Some(open) = &mut connection {
+            let _ = open.await;
+        }
+        connection = None;
         std::future::pending().await
     };
-    tokio::select! {
+    let response: Result<Response, String> = tokio::select! {
         biased;
         answer = asking => answer,
         never = driving => never,
+    };
+    // After an error the server may not have read the whole request, and another one of its addresses may do better.
+    let is_fit = response.as_ref().is_ok_and(|one| one.status < 300 || one.status == 404);
+    if let (Some(kept), Some(connection), true) = (kept, connection, is_fit) {
+        kept.put((sender, connection));
     }
+    response
 }

@@ -1,7 +1,7 @@
 //! HTTP/1.1 by hyper: requests to other servers, and the connections of this program's own servers.
 //!
-//! Read `client` with `url` and `proxy`, then `server` with `head` and `pace`. No other module names hyper, and all
-//! streams are boxed, so that its generic code is compiled once.
+//! Read `client` with `url`, `proxy` and `kept`, then `server` with `head` and `pace`. No other module names hyper,
+//! and all streams are boxed, so that its generic code is compiled once.
 //!
 //! Invariants:
 //! * Each message has a limit of size and of time. An announced size costs no memory.
@@ -9,6 +9,7 @@
 
 mod client;
 mod head;
+mod kept;
 mod pace;
 mod proxy;
 mod server;
@@ -18,7 +19,7 @@ mod url;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 
-pub use client::{Endpoint, Message, Request, Response, TIMEOUT};
+pub use client::{Endpoint, Message, Request, Response, TIMEOUT, TOO_LONG};
 pub use head::Head;
 pub use server::{Body, Handler, Limits, Reply, Unread, Upload, serve};
 pub use url::{Url, unescaped};
