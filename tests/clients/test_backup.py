@@ -1,62 +1,26 @@
 """Backups: to a directory and to a store that speaks S3, and back into another cluster."""
 
-import hashlib
 import os
 import subprocess
-import threading
 from collections.abc import Callable, Iterator
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 import pytest
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from node import Node, binary
+from s3_server import S3Server
 from test_transactions import read, send, transactional
 
 GROUP = "readers"
 
 
-class Store(BaseHTTPRequestHandler):
-    """A bucket in memory. It answers signed requests alone."""
-
-    files: dict[str, bytes] = {}
-
-    def answer(self, status: int, body: bytes = b"") -> None:
-        self.send_response(status)
-        self.send_header("Content-Length", str(len(body)))
-        self.end_headers()
-        self.wfile.write(body)
-
-    def is_signed(self, body: bytes) -> bool:
-        signed = self.headers.get("Authorization", "").startswith("AWS4-HMAC-SHA256 Credential=me/")
-        return signed and self.headers["x-amz-content-sha256"] == hashlib.sha256(body).hexdigest()
-
-    def do_PUT(self) -> None:
-        body = self.rfile.read(int(self.headers["Content-Length"]))
-        if not self.is_signed(body):
-            self.answer(403, b"<Error><Code>SignatureDoesNotMatch</Code></Error>")
-        else:
-            self.files[self.path] = body
-            self.answer(200)
-
-    def do_GET(self) -> None:
-        found = self.files.get(self.path) if self.is_signed(b"") else None
-        self.answer(*((404, b"<Error><Code>NoSuchKey</Code></Error>") if found is None else (200, found)))
-
-    def log_message(self, format: str, *args: object) -> None:
-        pass
-
-
 @pytest.fixture
-def bucket(monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
-    server = ThreadingHTTPServer(("127.0.0.1", 0), Store)
-    threading.Thread(target=server.serve_forever, daemon=True).start()
-    monkeypatch.setenv("AWS_ENDPOINT_URL", f"http://127.0.0.1:{server.server_port}")
-    monkeypatch.setenv("AWS_ACCESS_KEY_ID", "me")
-    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "secret")
-    yield "s3://backups/main"
-    server.shutdown()
+def store(monkeypatch: pytest.MonkeyPatch) -> Iterator[S3Server]:
+    with S3Server() as server:
+        for name, value in server.environment().items():
+            monkeypatch.setenv(name, value)
+        yield server
 
 
 def vltava(*arguments: str) -> str:
@@ -124,9 +88,10 @@ def test_a_backup_comes_back_into_another_cluster(own_node_with: Callable[..., N
     assert refused.returncode == 1 and "already exists" in refused.stderr
 
 
-def test_a_backup_in_a_bucket(own_node_with: Callable[..., Node], bucket: str) -> None:
-    first, second = own_node_with(), own_node_with()
+def test_a_backup_in_a_bucket(own_node_with: Callable[..., Node], store: S3Server) -> None:
+    first, second, bucket = own_node_with(), own_node_with(), f"s3://{store.bucket}/our main"
     fill(first)
+    store.faults(busy=0.1, lost=0.1)
     vltava("backup", "--bootstrap-server", first.address, "--to", bucket)
     vltava("restore", "--bootstrap-server", second.address, "--from", bucket)
     check(second, ["a", "b", "c"])

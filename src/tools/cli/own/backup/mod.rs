@@ -1,12 +1,12 @@
 //! `vltava backup` and `vltava restore`: records, committed offsets, settings, ACLs and quotas of a cluster, in a
 //! directory or in a bucket. Both are clients of Kafka's protocol, so that any Kafka cluster can be at either end.
 
+mod bucket;
 mod leaders;
 mod manifest;
 mod place;
 mod progress;
 mod restore;
-mod s3;
 mod save;
 
 use super::command;

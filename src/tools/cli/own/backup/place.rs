@@ -9,20 +9,34 @@
 //!
 //! The files of a backup are never changed once they are there. The list of names is written last.
 
-use std::io::{ErrorKind, Write as _};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
 
+use bytes::Bytes;
+
+use super::bucket::{Bucket, FILE_BYTES_MAX};
 use super::manifest::{FORMAT, File, Manifest};
-use super::s3::Bucket;
+use crate::cli::complain;
 use crate::cli::options::Exception;
 use crate::cli::tool::terse;
+use crate::object_store::{Found, Patience, Store};
 
 /// The list of names.
 const LIST: &str = "backups.json";
+/// A backup may have run for hours, so it waits long. A store that has never answered probably has a wrong address.
+pub(super) const PATIENCE: Patience = Patience {
+    total: Duration::from_secs(10 * 60),
+    attempt: Duration::from_secs(300),
+    grows_with_size: false,
+    pauses: [Duration::from_millis(200), Duration::from_secs(20)],
+    first_tries: 5,
+    tell: Some(|name, why| complain(&format!("{name}: {why}; trying again for some minutes\n"))),
+};
 
 pub(super) enum Place {
-    Directory(PathBuf),
-    Bucket(Box<Bucket>),
+    Directory(PathBuf, Store),
+    Bucket(Bucket),
 }
 
 impl Place {
@@ -30,23 +44,22 @@ impl Place {
     pub(super) fn new(text: &str, is_writer: bool) -> Result<Self, Exception> {
         match text.strip_prefix("s3://") {
             Some(bucket) => {
-                Bucket::new(bucket, Box::new(|name| std::env::var(name).ok()), is_writer)
-                    .map(|bucket| Self::Bucket(Box::new(bucket)))
-                    .map_err(terse)
+                let store =
+                    Store::bucket(bucket, Arc::new(|name| std::env::var(name).ok()), PATIENCE);
+                Ok(Self::Bucket(Bucket::new(store.map_err(terse)?, is_writer)))
             }
             None if text.contains("://") => {
                 Err(terse(format!("{text}: a place is a directory or s3://BUCKET/PREFIX")))
             }
-            None => Ok(Self::Directory(PathBuf::from(text))),
+            None => Ok(Self::Directory(text.into(), Store::directory(text.into(), PATIENCE))),
         }
     }
 
     /// Writes a file. It is there as a whole, or not at all.
     pub(super) async fn put(&self, name: &str, bytes: &[u8]) -> Result<(), Exception> {
+        let bytes = Bytes::copy_from_slice(bytes);
         let written = match self {
-            Self::Directory(path) => {
-                write(&path.join(name), bytes).map_err(|error| error.to_string())
-            }
+            Self::Directory(_, store) => store.put(name, bytes).await,
             Self::Bucket(bucket) => bucket.put(name, bytes).await,
         };
         written.map_err(|why| terse(format!("{name} cannot be written: {why}")))
@@ -55,11 +68,12 @@ impl Place {
     /// A file's bytes; none if there is no such file.
     pub(super) async fn get(&self, name: &str) -> Result<Option<Vec<u8>>, Exception> {
         let read = match self {
-            Self::Directory(path) => match std::fs::read(path.join(name)) {
-                Ok(bytes) => Ok(Some(bytes)),
-                Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-                Err(error) => Err(error.to_string()),
-            },
+            Self::Directory(_, store) => {
+                store.find(name, None, FILE_BYTES_MAX).await.map(|found| match found {
+                    Found::Object(bytes) => Some(bytes.into()),
+                    Found::Missing | Found::Denied(_) | Found::Archived(_) => None,
+                })
+            }
             Self::Bucket(bucket) => bucket.get(name).await,
         };
         read.map_err(|why| terse(format!("{name} cannot be read: {why}")))
@@ -94,7 +108,7 @@ impl Place {
     pub(super) async fn lacks(&self, files: &[File]) -> Result<bool, Exception> {
         let Some(oldest) = files.first() else { return Ok(false) };
         match self {
-            Self::Directory(path) => Ok(!files.iter().all(|file| {
+            Self::Directory(path, _) => Ok(!files.iter().all(|file| {
                 let found = std::fs::metadata(path.join(&file.name));
                 found.is_ok_and(|found| found.len() == file.bytes)
             })),
@@ -120,17 +134,6 @@ fn json(value: &impl serde::Serialize) -> Vec<u8> {
     serde_json::to_vec_pretty(value).expect("texts and numbers have a JSON form")
 }
 
-fn write(path: &Path, bytes: &[u8]) -> std::io::Result<()> {
-    let dir = path.parent().unwrap_or(Path::new("."));
-    std::fs::create_dir_all(dir)?;
-    let half = path.with_extension("part");
-    let mut file = std::fs::File::create(&half)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    std::fs::rename(&half, path)?;
-    std::fs::File::open(dir)?.sync_all()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -138,7 +141,7 @@ mod tests {
     #[tokio::test]
     async fn deleted_files_are_noticed() {
         let folder = tempfile::tempdir().expect("a folder");
-        let place = Place::Directory(folder.path().to_owned());
+        let place = Place::new(&folder.path().display().to_string(), true).expect("a directory");
         let files = ["records/a.log", "records/b.log"].map(|name| File {
             name: name.to_owned(),
             bytes: 3,

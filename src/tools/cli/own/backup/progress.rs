@@ -85,7 +85,7 @@ mod tests {
     #[tokio::test]
     async fn the_files_of_a_failed_backup_count_until_one_is_finished() {
         let folder = tempfile::tempdir().expect("a folder");
-        let place = Place::Directory(folder.path().to_owned());
+        let place = Place::new(&folder.path().display().to_string(), true).expect("a directory");
         let read = async |after: &str| Progress::read(&place, Some(after.to_owned())).await;
         let files = [(1, 1), (2, BYTES_BETWEEN), (3, 1)].map(|(until, bytes)| File {
             until,

@@ -2,20 +2,22 @@
 
 use std::fmt::Write as _;
 
-use hmac::{Hmac, Mac as _};
-use sha2::{Digest as _, Sha256};
+use ring::digest::{SHA256, digest};
+use ring::hmac;
 
-use super::account::Keys;
-use crate::cli::time::iso;
+use super::Keys;
+use crate::der;
 use crate::types::Millis;
 
 /// Names in lower case, and values.
 pub(super) type Headers = Vec<(&'static str, String)>;
 
-/// A request without a query.
+/// A request.
 pub(super) struct Unsigned<'a> {
     pub(super) method: &'a str,
     pub(super) path: &'a str,
+    /// See [`query`].
+    pub(super) query: &'a str,
     /// With `host`.
     pub(super) headers: Headers,
     /// The SHA-256 of the body.
@@ -24,9 +26,11 @@ pub(super) struct Unsigned<'a> {
 
 /// The headers of the request, with its signature.
 pub(super) fn signed(request: Unsigned<'_>, keys: &Keys, region: &str, now: Millis) -> Headers {
-    let Unsigned { method, path, mut headers, hash } = request;
-    let time: String = iso(now).chars().filter(|one| !matches!(one, '-' | ':')).collect();
-    let (time, content) = (format!("{}Z", &time[..15]), hex(hash));
+    let Unsigned { method, path, query, mut headers, hash } = request;
+    // `20130524000000Z`, behind a tag and a length.
+    let time = der::time::write(now / 1_000);
+    let time = String::from_utf8_lossy(&time[2..]);
+    let (time, content) = (format!("{}T{}", &time[..8], &time[8..]), hex(hash));
     headers.extend([("x-amz-content-sha256", content.clone()), ("x-amz-date", time.clone())]);
     headers.extend(keys.token.clone().map(|token| ("x-amz-security-token", token)));
     headers.sort();
@@ -35,9 +39,10 @@ pub(super) fn signed(request: Unsigned<'_>, keys: &Keys, region: &str, now: Mill
         writeln!(lines, "{name}:{value}").expect("a string takes everything");
     }
     let names = headers.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(";");
-    let canonical = format!("{method}\n{path}\n\n{lines}\n{names}\n{content}");
+    let canonical = format!("{method}\n{path}\n{query}\n{lines}\n{names}\n{content}");
     let scope = format!("{}/{region}/s3/aws4_request", &time[..8]);
-    let text = format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{}", hex(&Sha256::digest(canonical)));
+    let canonical = hex(digest(&SHA256, canonical.as_bytes()).as_ref());
+    let text = format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{canonical}");
     let secret = format!("AWS4{}", keys.secret).into_bytes();
     let key = scope.split('/').fold(secret, |key, part| mac(&key, part));
     let (id, signature) = (&keys.id, hex(&mac(&key, &text)));
@@ -49,9 +54,7 @@ pub(super) fn signed(request: Unsigned<'_>, keys: &Keys, region: &str, now: Mill
 }
 
 fn mac(key: &[u8], text: &str) -> Vec<u8> {
-    let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("a key may have any length");
-    mac.update(text.as_bytes());
-    mac.finalize().into_bytes().to_vec()
+    hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), text.as_bytes()).as_ref().to_vec()
 }
 
 fn hex(bytes: &[u8]) -> String {
@@ -69,6 +72,15 @@ pub(super) fn encoded(path: &str) -> String {
     path.bytes().map(escaped).collect()
 }
 
+/// Parameters in the order and with the escapes that the signature demands.
+pub(super) fn query(parameters: &[(&str, String)]) -> String {
+    let mut sorted: Vec<_> = parameters.iter().collect();
+    sorted.sort();
+    let pair =
+        |(name, value): &(&str, String)| format!("{name}={}", encoded(value).replace('/', "%2F"));
+    sorted.into_iter().map(pair).collect::<Vec<_>>().join("&")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -82,11 +94,13 @@ mod tests {
             token: None,
         };
         let headers = [("range", "bytes=0-9"), ("host", "examplebucket.s3.amazonaws.com")];
+        let hash = digest(&SHA256, b"");
         let request = Unsigned {
             method: "GET",
             path: "/test.txt",
+            query: "",
             headers: headers.map(|(name, value)| (name, value.to_owned())).into(),
-            hash: &Sha256::digest(b""),
+            hash: hash.as_ref(),
         };
         let (_, authorization) =
             signed(request, &keys, "us-east-1", 1_369_353_600_000).pop().expect("it is the last");

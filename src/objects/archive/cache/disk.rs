@@ -1,0 +1,139 @@
+//! The cache's files: one for each piece or index. All functions wait for the disk.
+//!
+//! The files never stay in the page cache, which belongs to the newest records. Their checksums are in memory, so they
+//! are worthless after a restart, and are never synced.
+
+use std::collections::VecDeque;
+use std::io;
+use std::num::NonZeroU64;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use rustix::fs::{Advice, fadvise};
+
+use crate::log::files::{File, Files, read_exact_at};
+use crate::types::Uuid;
+use crate::wire::records::checksum;
+
+/// The name of a file is `chunk-….tmp`. Kafka removes such files from its own directory of cached indexes.
+const NAME: [&str; 2] = ["chunk-", ".tmp"];
+/// The bytes that one checksum covers.
+const BLOCK_BYTES: u64 = 64 << 10;
+/// The files that may be written after one before its pages are dropped: by then the disk has taken them.
+const WRITTEN_BEHIND: usize = 8;
+/// The room that the cache leaves to others is a tenth of the file system, and at most this.
+const SPARED_MAX: u64 = 10 << 30;
+
+/// A file of the cache.
+#[derive(Clone)]
+pub(super) struct Stored {
+    number: u64,
+    len: u64,
+    checksums: Arc<[u32]>,
+}
+
+pub(super) struct Disk {
+    files: Arc<dyn Files>,
+    dir: PathBuf,
+    /// Keeps the files of two processes apart that were given the same directory.
+    life: Uuid,
+    /// The latest files, whose pages may still be on their way to the disk.
+    unsettled: Mutex<VecDeque<Arc<dyn File>>>,
+}
+
+fn advise(file: &dyn File, advice: Advice) {
+    if let Some(file) = file.as_std() {
+        // An error costs only memory.
+        let _ = fadvise(&**file, 0, None::<NonZeroU64>, advice);
+    }
+}
+
+impl Disk {
+    /// Removes the files of earlier processes, and no others.
+    pub(super) fn open(files: Arc<dyn Files>, dir: PathBuf) -> Self {
+        for entry in files.list(&dir).unwrap_or_default() {
+            if entry.name.starts_with(NAME[0]) && entry.name.ends_with(NAME[1]) {
+                let _ = files.remove(&dir.join(entry.name));
+            }
+        }
+        Self { files, dir, life: Uuid::random(), unsettled: Mutex::default() }
+    }
+
+    pub(super) fn place(&self) -> std::path::Display<'_> {
+        self.dir.display()
+    }
+
+    fn path(&self, number: u64) -> PathBuf {
+        self.dir.join(format!("{}{}-{number}{}", NAME[0], self.life, NAME[1]))
+    }
+
+    /// Fails unless the file system has room for `bytes` more, and enough for others.
+    pub(super) fn check_room(&self, bytes: u64) -> io::Result<()> {
+        match self.files.volume(&self.dir) {
+            Some(volume) if volume.free < bytes + SPARED_MAX.min(volume.total / 10) => {
+                Err(io::Error::new(io::ErrorKind::StorageFull, "its disk is nearly full"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn write(&self, number: u64, bytes: &[u8]) -> io::Result<Stored> {
+        self.files.create_dir(&self.dir)?;
+        self.check_room(bytes.len() as u64)?;
+        let file = self.files.create(&self.path(number))?;
+        if let Err(error) = file.write_at(bytes, 0) {
+            let _ = self.files.remove(&self.path(number));
+            return Err(error);
+        }
+        // This starts writing the pages, and the second time drops them.
+        advise(&*file, Advice::DontNeed);
+        self.unsettled.lock().push_back(file);
+        self.settle(WRITTEN_BEHIND);
+        let checksums = bytes.chunks(BLOCK_BYTES as usize).map(checksum).collect();
+        Ok(Stored { number, len: bytes.len() as u64, checksums })
+    }
+
+    /// Drops the pages of all files but the `newest`.
+    pub(super) fn settle(&self, newest: usize) {
+        let older: Vec<_> = {
+            let mut unsettled = self.unsettled.lock();
+            let count = unsettled.len().saturating_sub(newest);
+            unsettled.drain(..count).collect()
+        };
+        for file in older {
+            advise(&*file, Advice::DontNeed);
+        }
+    }
+
+    /// A range within a file, or all of it.
+    pub(super) fn read(&self, stored: &Stored, range: Option<Range<u64>>) -> io::Result<Bytes> {
+        let range = range.unwrap_or(0..stored.len);
+        let start = range.start - range.start % BLOCK_BYTES;
+        let end = range.end.next_multiple_of(BLOCK_BYTES).min(stored.len);
+        let file = self.files.open(&self.path(stored.number))?;
+        let mut bytes = vec![0; (end - start) as usize];
+        // Pages that the kernel reads ahead would be dropped unread.
+        advise(&*file, Advice::Random);
+        read_exact_at(&*file, &mut bytes, start)?;
+        advise(&*file, Advice::DontNeed);
+        let expected = &stored.checksums[(start / BLOCK_BYTES) as usize..];
+        if bytes
+            .chunks(BLOCK_BYTES as usize)
+            .zip(expected)
+            .any(|(block, sum)| checksum(block) != *sum)
+        {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "a file has changed"));
+        }
+        Ok(Bytes::from(bytes).slice((range.start - start) as usize..(range.end - start) as usize))
+    }
+
+    /// Removes files. One that stays is removed by the next start.
+    pub(super) fn remove(&self, files: &[Stored]) {
+        for stored in files {
+            let _ = self.files.remove(&self.path(stored.number));
+        }
+    }
+}

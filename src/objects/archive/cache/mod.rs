@@ -1,0 +1,465 @@
+//! The cache of manifests, indexes and pieces, and the downloads that fill it.
+//!
+//! A download lands in memory, where readers share its bytes without a copy. `spilling` then writes it to the `disk`,
+//! if that keeps up, so that memory stays small however many readers there are. A `shelf` orders entries by their use.
+//!
+//! Invariants:
+//! * There is one download for a key at a time. It is a task of its own, so it outlasts its readers.
+//! * Memory, files, running and waiting downloads, and bytes that were read ahead are all bounded.
+//! * No reader waits for room, or for a write to the disk.
+//! * After `forget`, no reader gets bytes that were downloaded before it.
+
+mod disk;
+mod shelf;
+mod spilling;
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::time::timeout;
+
+use super::manifest::Manifest;
+use super::worker::Worker;
+use super::{Error, IndexKind, SegmentKey, Statistics, Surroundings};
+use crate::clock::Clock;
+use crate::types::{Millis, Offset, PartitionId, TopicId, Uuid};
+use disk::{Disk, Stored};
+use shelf::Shelf;
+
+/// The mebibytes that downloads of pieces may take at a time, and those of manifests and indexes. They have lanes of
+/// their own, so that small downloads never wait for large ones.
+const LANE_MIB: [u32; 2] = [128, 64];
+/// The least share of one download, which bounds their number.
+const SHARE_MIB_MIN: u32 = 4;
+/// The most downloads that run or wait, and the most beside which one more begins ahead of its reader.
+const DOWNLOADS_MAX: usize = 1_024;
+const DOWNLOADS_AHEAD_MAX: usize = 24;
+/// The longest wait of a download for its turn.
+const TURN_MAX: Duration = Duration::from_secs(30);
+/// The time after which a piece that was read ahead counts as unwanted.
+const AHEAD_MS: Millis = 30_000;
+/// The least size that an entry counts with, which bounds their number.
+const ENTRY_BYTES_MIN: u64 = 4 << 10;
+
+/// The sizes of the cache, in bytes.
+#[derive(Clone, Debug)]
+pub(super) struct Limits {
+    /// The directory, if the settings name one.
+    pub(super) dir: Option<PathBuf>,
+    pub(super) disk: u64,
+    /// For pieces.
+    pub(super) memory: u64,
+    pub(super) indexes: u64,
+    /// A number of usual manifests.
+    pub(super) manifests: u64,
+    /// For each reader.
+    pub(super) read_ahead: u64,
+    /// The time for which an entry stays after its last use.
+    pub(super) retention_ms: Millis,
+}
+
+impl Limits {
+    pub(super) const USUAL: Self = Self {
+        dir: None,
+        disk: 1 << 30,
+        memory: 96 << 20,
+        indexes: 32 << 20,
+        manifests: 1_000,
+        read_ahead: 32 << 20,
+        retention_ms: 600_000,
+    };
+}
+
+/// A part of a copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Item {
+    Manifest,
+    Index(IndexKind),
+    /// These bytes of the segment.
+    Piece {
+        start: u64,
+        end: u64,
+    },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Key {
+    copy: (Uuid, TopicId, PartitionId, Offset),
+    item: Item,
+}
+
+impl Key {
+    pub(super) const fn new(key: &SegmentKey, item: Item) -> Self {
+        Self { copy: (key.id, key.topic_id, key.partition, key.start_offset), item }
+    }
+
+    /// The index of its shelf in memory.
+    const fn shelf(&self) -> usize {
+        match self.item {
+            Item::Piece { .. } => 0,
+            Item::Index(_) => 1,
+            Item::Manifest => 2,
+        }
+    }
+
+    const fn is_piece(&self) -> bool {
+        matches!(self.item, Item::Piece { .. })
+    }
+}
+
+#[derive(Clone)]
+pub(super) enum Value {
+    Manifest(Arc<Manifest>),
+    Bytes(Bytes),
+    /// The copy has no such index.
+    Absent,
+}
+
+/// A download that has not begun.
+pub(super) struct Download {
+    /// Its size, as far as that is known.
+    pub(super) bytes: u64,
+    pub(super) work: Pin<Box<dyn Future<Output = Result<Value, Error>> + Send>>,
+}
+
+/// Makes the download of an entry that the cache lacks.
+type Source<'a> = &'a (dyn Fn() -> Download + Sync);
+type Outcome = Option<Result<Value, Error>>;
+
+/// A read that has begun.
+pub(super) struct Reading {
+    key: Key,
+    /// The wanted part of the entry; none is all.
+    range: Option<Range<u64>>,
+    place: Place,
+}
+
+enum Place {
+    Memory(Value),
+    Disk(Stored),
+    Download(watch::Receiver<Outcome>),
+    /// Too many downloads wait.
+    Nowhere,
+}
+
+#[derive(Default)]
+struct State {
+    /// Pieces, indexes and manifests.
+    memory: [Shelf<Value>; 3],
+    files: Shelf<Stored>,
+    /// The pieces that were read ahead, and that no reader has asked for yet.
+    ahead: Shelf<()>,
+    /// With a number for each, which tells it from a later one for the same key.
+    downloads: BTreeMap<Key, (u64, watch::Receiver<Outcome>)>,
+    /// The entries that are being written to the disk, with the numbers of their downloads.
+    writing: BTreeMap<Key, u64>,
+    /// Their size, including that of those that were forgotten meanwhile.
+    writing_bytes: u64,
+    numbers: u64,
+    /// The disk has failed, and is left alone until this time.
+    resting_until: Option<Millis>,
+    has_janitor: bool,
+    counts: Statistics,
+}
+
+/// See the module.
+pub(super) struct Cache {
+    limits: Limits,
+    disk: Option<Disk>,
+    clock: Clock,
+    worker: Worker,
+    lanes: [Semaphore; 2],
+    prefetches: Arc<Semaphore>,
+    state: Mutex<State>,
+}
+
+/// A download that is listed. It leaves the list however its task ends.
+struct Running {
+    cache: Arc<Cache>,
+    key: Key,
+    number: u64,
+    has_turn: bool,
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let mut state = self.cache.state.lock();
+        state.end_download(&self.key, self.number);
+        match self.has_turn {
+            true => state.counts.downloads_running -= 1,
+            false => state.counts.downloads_waiting -= 1,
+        }
+    }
+}
+
+impl State {
+    /// Takes a download off the list; false if it was forgotten.
+    fn end_download(&mut self, key: &Key, number: u64) -> bool {
+        let is_listed = self.downloads.get(key).is_some_and(|listed| listed.0 == number);
+        is_listed && self.downloads.remove(key).is_some()
+    }
+
+    fn has(&self, key: &Key) -> bool {
+        self.memory[key.shelf()].has(key) || self.files.has(key) || self.downloads.contains_key(key)
+    }
+
+    const fn download_count(&self) -> usize {
+        (self.counts.downloads_running + self.counts.downloads_waiting) as usize
+    }
+
+    /// Lists a new download. The caller starts it after it has let go of the lock.
+    fn list_download(&mut self, key: Key) -> (u64, watch::Sender<Outcome>) {
+        let (sender, receiver) = watch::channel(None);
+        self.numbers += 1;
+        self.counts.downloads_waiting += 1;
+        self.downloads.insert(key, (self.numbers, receiver));
+        (self.numbers, sender)
+    }
+}
+
+impl Cache {
+    pub(super) fn new(limits: &Limits, surroundings: Surroundings, worker: Worker) -> Arc<Self> {
+        let Surroundings { files, cache_dir, clock, .. } = surroundings;
+        let dir = cache_dir.map(|usual| limits.dir.clone().unwrap_or(usual));
+        Arc::new(Self {
+            limits: limits.clone(),
+            disk: dir.map(|dir| Disk::open(files, dir)).filter(|_| limits.disk > 0),
+            clock,
+            worker,
+            lanes: LANE_MIB.map(|shares| Semaphore::new(shares as usize)),
+            prefetches: Arc::new(Semaphore::new(DOWNLOADS_AHEAD_MAX)),
+            state: Mutex::default(),
+        })
+    }
+
+    pub(super) fn statistics(&self) -> Statistics {
+        let state = self.state.lock();
+        let memory_bytes = state.memory.iter().map(Shelf::bytes).sum();
+        Statistics { memory_bytes, disk_bytes: state.files.bytes(), ..state.counts }
+    }
+
+    /// Finds an entry, and starts its download if there is none.
+    pub(super) fn begin(
+        self: &Arc<Self>,
+        key: Key,
+        range: Option<Range<u64>>,
+        source: Source<'_>,
+    ) -> Reading {
+        let (mut guard, now) = (self.state.lock(), self.clock.monotonic());
+        let (state, mut new) = (&mut *guard, None);
+        // A use in memory keeps the file young, too.
+        let stored = state.files.get(&key, now).cloned();
+        let place = if let Some(value) = state.memory[key.shelf()].get(&key, now) {
+            Place::Memory(value.clone())
+        } else if let Some(stored) = stored {
+            Place::Disk(stored)
+        } else if let Some((_, outcome)) = state.downloads.get(&key) {
+            Place::Download(outcome.clone())
+        } else if state.download_count() < DOWNLOADS_MAX {
+            Place::Download(new.insert(state.list_download(key)).1.subscribe())
+        } else {
+            Place::Nowhere
+        };
+        match place {
+            _ if !key.is_piece() => {}
+            Place::Memory(_) | Place::Disk(_) => state.counts.hits += 1,
+            Place::Download(_) | Place::Nowhere => state.counts.misses += 1,
+        }
+        drop(guard);
+        if let Some(listed) = new {
+            self.start(key, listed, source());
+        }
+        Reading { key, range, place }
+    }
+
+    pub(super) async fn manifest(
+        self: &Arc<Self>,
+        key: Key,
+        source: Source<'_>,
+    ) -> Result<Arc<Manifest>, Error> {
+        match self.value(self.begin(key, None, source), source).await? {
+            Value::Manifest(manifest) => Ok(manifest),
+            Value::Bytes(_) | Value::Absent => unreachable!("the key is that of a manifest"),
+        }
+    }
+
+    /// The bytes of a piece or of an index; none if the copy has no such index.
+    pub(super) async fn bytes(
+        self: &Arc<Self>,
+        reading: Reading,
+        source: Source<'_>,
+    ) -> Result<Option<Bytes>, Error> {
+        match self.value(reading, source).await? {
+            Value::Bytes(bytes) => Ok(Some(bytes)),
+            Value::Manifest(_) | Value::Absent => Ok(None),
+        }
+    }
+
+    async fn value(
+        self: &Arc<Self>,
+        mut reading: Reading,
+        source: Source<'_>,
+    ) -> Result<Value, Error> {
+        let unavailable = |why: &str| Err(Error::Unavailable(why.to_owned()));
+        let whole = loop {
+            let (key, range) = (reading.key, reading.range.clone());
+            match reading.place {
+                Place::Memory(value) => break value,
+                // A file that cannot be read is off the shelf afterwards.
+                Place::Disk(stored) => match self.read_file(key, stored, range.clone()).await {
+                    Some(bytes) => return Ok(Value::Bytes(bytes)),
+                    None => reading = self.begin(key, range, source),
+                },
+                Place::Download(mut outcome) => {
+                    match outcome.wait_for(Option::is_some).await.ok().and_then(|end| end.clone()) {
+                        Some(outcome) => break outcome?,
+                        None => return unavailable("the download has ended early"),
+                    }
+                }
+                Place::Nowhere => return unavailable("too many downloads wait for the store"),
+            }
+        };
+        Ok(match (whole, reading.range) {
+            (Value::Bytes(bytes), Some(range)) => {
+                Value::Bytes(bytes.slice(range.start as usize..range.end as usize))
+            }
+            (whole, _) => whole,
+        })
+    }
+
+    /// Notes that a reader has come to a piece, and returns whether it seems to read one after the other.
+    pub(super) fn arrive(&self, key: &Key, before: Option<&Key>) -> bool {
+        let mut state = self.state.lock();
+        state.ahead.remove(key).is_some() || before.is_some_and(|before| state.has(before))
+    }
+
+    /// Starts the download of a piece that nobody has asked for yet, unless it is there. False if there is no room.
+    pub(super) fn fetch_ahead(self: &Arc<Self>, key: Key, source: Source<'_>) -> bool {
+        let Item::Piece { start, end } = key.item else { return false };
+        let (mut state, now) = (self.state.lock(), self.clock.monotonic());
+        if state.has(&key) {
+            return true;
+        }
+        // More would push out pieces before their readers come.
+        let disk =
+            if self.disk.is_some() && state.resting_until.is_none() { self.limits.disk } else { 0 };
+        let (room, bytes) = (self.limits.memory.max(disk) / 3, ENTRY_BYTES_MIN.max(end - start));
+        state.ahead.shrink(u64::MAX, now - AHEAD_MS);
+        if state.download_count() >= DOWNLOADS_AHEAD_MAX || state.ahead.bytes() + bytes > room {
+            return false;
+        }
+        state.ahead.insert(key, (), bytes, now);
+        let listed = state.list_download(key);
+        drop(state);
+        self.start(key, listed, source());
+        true
+    }
+
+    /// The right to a task that fetches the beginning of a copy; none if there are many, or one for this copy.
+    pub(super) fn turn_to_prefetch(&self, key: &SegmentKey) -> Option<OwnedSemaphorePermit> {
+        let is_begun = self.state.lock().downloads.contains_key(&Key::new(key, Item::Manifest));
+        let turn = self.prefetches.clone().try_acquire_owned().ok();
+        turn.filter(|_| !is_begun && self.limits.read_ahead > 0)
+    }
+
+    fn start(
+        self: &Arc<Self>,
+        key: Key,
+        (number, sender): (u64, watch::Sender<Outcome>),
+        download: Download,
+    ) {
+        let mut running = Running { cache: self.clone(), key, number, has_turn: false };
+        self.worker.spawn(async move {
+            let (cache, lane) = (running.cache.clone(), usize::from(!key.is_piece()));
+            let mebibytes = u32::try_from(download.bytes.div_ceil(1 << 20)).unwrap_or(u32::MAX);
+            let turn =
+                cache.lanes[lane].acquire_many(mebibytes.clamp(SHARE_MIB_MIN, LANE_MIB[lane]));
+            let outcome = match timeout(TURN_MAX, turn).await {
+                Ok(_turn) => {
+                    running.take_turn();
+                    download.work.await
+                }
+                Err(_) => Err(Error::Unavailable("other downloads take all the time".to_owned())),
+            };
+            cache.finish(key, number, outcome.as_ref().ok());
+            drop(running);
+            sender.send_replace(Some(outcome));
+        });
+    }
+
+    /// Keeps the value of a download, unless that was forgotten meanwhile.
+    fn finish(self: &Arc<Self>, key: Key, number: u64, value: Option<&Value>) {
+        let mut state = self.state.lock();
+        let is_wanted = state.end_download(&key, number);
+        let Some(value) = value.filter(|_| is_wanted) else {
+            state.ahead.remove(&key);
+            return;
+        };
+        let pushed_out = self.keep(&mut state, key, value.clone());
+        let write = match value {
+            Value::Bytes(bytes) => self.plan_write(&mut state, (key, number), bytes),
+            Value::Manifest(_) | Value::Absent => None,
+        };
+        let needs_janitor = !std::mem::replace(&mut state.has_janitor, true);
+        drop(state);
+        // Giving large buffers back to the system takes its time.
+        drop(pushed_out);
+        if let Some(write) = write {
+            self.worker.spawn(self.clone().write_file(write));
+        }
+        if needs_janitor {
+            self.worker.spawn(spilling::janitor(Arc::downgrade(self)));
+        }
+    }
+
+    /// Puts a value into memory, and returns those that leave for it. One beyond the limit stays alone.
+    fn keep(&self, state: &mut State, key: Key, value: Value) -> Vec<Value> {
+        let bytes = ENTRY_BYTES_MIN.max(match &value {
+            Value::Manifest(manifest) => manifest.chunks.heap_bytes() as u64,
+            Value::Bytes(bytes) => bytes.len() as u64,
+            Value::Absent => 0,
+        });
+        let Limits { memory, indexes, manifests, .. } = self.limits;
+        let limit = [memory, indexes, manifests.saturating_mul(ENTRY_BYTES_MIN)][key.shelf()];
+        let shelf = &mut state.memory[key.shelf()];
+        let pushed_out = shelf.shrink(limit.saturating_sub(bytes), Millis::MIN);
+        shelf.insert(key, value, bytes, self.clock.monotonic());
+        pushed_out
+    }
+
+    /// Drops the pieces of a copy that overlap `range`, and its other entries.
+    pub(super) fn forget(self: &Arc<Self>, key: &SegmentKey, range: &Range<u64>) {
+        let last = Item::Piece { start: u64::MAX, end: u64::MAX };
+        let keys = Key::new(key, Item::Manifest)..=Key::new(key, last);
+        let unwanted = |key: &Key| match key.item {
+            Item::Piece { start, end } => start < range.end && range.start < end,
+            Item::Manifest | Item::Index(_) => true,
+        };
+        let mut state = self.state.lock();
+        for shelf in &mut state.memory {
+            shelf.remove_among(keys.clone(), &unwanted);
+        }
+        state.ahead.remove_among(keys.clone(), &unwanted);
+        state.downloads.retain(|key, _| !(keys.contains(key) && unwanted(key)));
+        state.writing.retain(|key, _| !(keys.contains(key) && unwanted(key)));
+        let files = state.files.remove_among(keys, &unwanted);
+        drop(state);
+        self.remove_files(files);
+    }
+}
+
+impl Running {
+    fn take_turn(&mut self) {
+        let counts = &mut self.cache.state.lock().counts;
+        counts.downloads_waiting -= 1;
+        counts.downloads_running += 1;
+        self.has_turn = true;
+    }
+}

@@ -1,0 +1,195 @@
+//! The cache's use of its disk, and the task that removes old entries.
+//!
+//! A disk that fails, hangs or is nearly full is emptied and left alone for a minute. Reads go on from memory.
+
+use std::io;
+use std::ops::Range;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::{sleep, timeout};
+
+use super::disk::{Disk, Stored};
+use super::{Cache, ENTRY_BYTES_MIN, Key, State, Value};
+use crate::object_store::aside;
+use crate::types::Millis;
+
+/// The most bytes that wait for the disk. Further downloads are not written.
+const WRITING_BYTES_MAX: u64 = 64 << 20;
+/// The most files.
+const FILES_MAX: u64 = 100_000;
+/// The longest wait of a reader for the disk. Then the store is faster.
+const READ_MAX: Duration = Duration::from_secs(3);
+const REST_MS: Millis = 60_000;
+/// The time for which a piece stays in memory after its last use, if there is a disk.
+const IN_MEMORY_MS: Millis = 30_000;
+const ROUND: Duration = Duration::from_secs(10);
+
+/// A write for which there is room.
+pub(super) struct Write {
+    key: Key,
+    number: u64,
+    bytes: Bytes,
+    /// The files that must go first.
+    pushed_out: Vec<Stored>,
+}
+
+impl Cache {
+    /// The size that a file counts with.
+    fn weight(&self, bytes: &Bytes) -> u64 {
+        let least = (self.limits.disk / FILES_MAX).clamp(ENTRY_BYTES_MIN, 1 << 20);
+        (bytes.len() as u64).next_multiple_of(ENTRY_BYTES_MIN).max(least)
+    }
+
+    /// Runs `work` on a thread that may wait for the disk.
+    async fn on_disk<T: Send + 'static>(
+        self: Arc<Self>,
+        work: impl FnOnce(&Disk) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
+        let work = move || Ok(self.disk.as_ref().map_or(Err(io::ErrorKind::NotFound.into()), work));
+        aside(work).await.map_err(io::Error::other)?
+    }
+
+    /// Makes room for the bytes of a download, if the disk is to get them.
+    pub(super) fn plan_write(
+        &self,
+        state: &mut State,
+        (key, number): (Key, u64),
+        bytes: &Bytes,
+    ) -> Option<Write> {
+        self.disk.as_ref()?;
+        state.resting_until.take_if(|until| *until <= self.clock.monotonic());
+        let weight = self.weight(bytes);
+        let room = self.limits.disk.checked_sub(state.writing_bytes + weight)?;
+        if state.resting_until.is_some() || state.writing_bytes >= WRITING_BYTES_MAX {
+            return None;
+        }
+        state.writing.insert(key, number);
+        state.writing_bytes += weight;
+        let pushed_out = state.files.shrink(room, Millis::MIN);
+        Some(Write { key, number, bytes: bytes.clone(), pushed_out })
+    }
+
+    pub(super) async fn write_file(self: Arc<Self>, write: Write) {
+        let Write { key, number, bytes, pushed_out } = write;
+        let weight = self.weight(&bytes);
+        let written = self.clone().on_disk(move |disk| {
+            disk.remove(&pushed_out);
+            disk.write(number, &bytes)
+        });
+        let written = written.await;
+        let mut state = self.state.lock();
+        state.writing_bytes -= weight;
+        let is_wanted =
+            state.writing.get(&key) == Some(&number) && state.writing.remove(&key).is_some();
+        let unwanted = match written {
+            Ok(stored) if is_wanted => state
+                .files
+                .insert(key, stored, weight, self.clock.monotonic())
+                .into_iter()
+                .collect(),
+            Ok(stored) => vec![stored],
+            Err(error) => self.rest(&mut state, &error),
+        };
+        drop(state);
+        self.remove_files(unwanted);
+    }
+
+    /// A range of a file; none if that cannot be read, and then the file is off the shelf.
+    pub(super) async fn read_file(
+        self: &Arc<Self>,
+        key: Key,
+        stored: Stored,
+        range: Option<Range<u64>>,
+    ) -> Option<Bytes> {
+        let reading = self.clone().on_disk(move |disk| disk.read(&stored, range));
+        let read = timeout(READ_MAX, reading).await;
+        let mut state = self.state.lock();
+        let unwanted = match read.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())) {
+            Ok(bytes) => {
+                // A reader needs the index for each fetch.
+                if !key.is_piece() && state.files.has(&key) {
+                    self.keep(&mut state, key, Value::Bytes(bytes.clone()));
+                }
+                return Some(bytes);
+            }
+            // It has made room for another since the reader found it.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                state.files.remove(&key).into_iter().collect()
+            }
+            Err(error) => self.rest(&mut state, &error),
+        };
+        drop(state);
+        self.remove_files(unwanted);
+        None
+    }
+
+    /// Gives the disk up for a while, and returns all files.
+    fn rest(&self, state: &mut State, error: &io::Error) -> Vec<Stored> {
+        state.counts.disk_errors += 1;
+        let was_resting = state.resting_until.replace(self.clock.monotonic() + REST_MS).is_some();
+        if let (Some(disk), false) = (&self.disk, was_resting) {
+            tracing::warn!(
+                "the cache of remote records in {} is emptied, and not used for a minute: {error}",
+                disk.place()
+            );
+        }
+        state.writing.clear();
+        state.files.shrink(0, Millis::MIN)
+    }
+
+    pub(super) fn remove_files(self: &Arc<Self>, files: Vec<Stored>) {
+        if !files.is_empty() {
+            self.worker.spawn(self.clone().on_disk(move |disk| {
+                disk.remove(&files);
+                Ok(())
+            }));
+        }
+    }
+
+    /// Removes the entries that nobody has used for long. False if nothing is left, and the janitor ends.
+    fn expire(self: &Arc<Self>) -> bool {
+        let (mut state, now) = (self.state.lock(), self.clock.monotonic());
+        let since = now.saturating_sub(self.limits.retention_ms);
+        let has_disk = self.disk.is_some() && state.resting_until.is_none();
+        let pieces_since = if has_disk { since.max(now - IN_MEMORY_MS) } else { since };
+        let shelves = state.memory.iter_mut().zip([pieces_since, since, since]);
+        let values: Vec<_> = shelves.map(|(shelf, since)| shelf.shrink(u64::MAX, since)).collect();
+        let files = state.files.shrink(u64::MAX, since);
+        let in_memory = state.memory.iter().any(|shelf| shelf.bytes() > 0);
+        let goes_on = in_memory || state.files.bytes() + state.writing_bytes > 0;
+        state.has_janitor = goes_on;
+        drop(state);
+        drop(values);
+        self.remove_files(files);
+        goes_on
+    }
+
+    /// Drops the pages of the latest files, and gives all room back if others have nearly filled the disk.
+    async fn look_at_disk(self: Arc<Self>) {
+        let checked = self.clone().on_disk(|disk| {
+            disk.settle(0);
+            disk.check_room(0)
+        });
+        if let Ok(Err(error)) = timeout(READ_MAX, checked).await {
+            let files = self.rest(&mut self.state.lock(), &error);
+            self.remove_files(files);
+        }
+    }
+}
+
+/// Runs as long as the cache has entries.
+pub(super) async fn janitor(cache: Weak<Cache>) {
+    loop {
+        sleep(ROUND).await;
+        let Some(cache) = cache.upgrade() else { return };
+        let uses_disk = cache.disk.is_some() && cache.state.lock().resting_until.is_none();
+        if uses_disk {
+            cache.clone().look_at_disk().await;
+        }
+        if !cache.expire() {
+            return;
+        }
+    }
+}

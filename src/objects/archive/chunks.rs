@@ -1,0 +1,219 @@
+//! A segment as chunks: each is compressed and sealed by itself, so that any range can be read. Pure.
+//!
+//! A *piece* is a run of whole chunks: the unit of a download, and of the cache.
+
+use std::ops::Range;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+
+use super::sealing::{DataKey, SEAL_BYTES};
+use super::{Error, damaged};
+
+/// The largest chunk that is compressed or sealed: each is in memory as a whole.
+pub(super) const CHUNK_BYTES_MAX: u64 = 256 << 20;
+/// The most chunks of a compressed segment.
+pub(super) const CHUNKS_MAX: u64 = 1 << 21;
+/// The most chunks in a piece, which bounds their overhead.
+const PIECE_CHUNKS_MAX: u64 = 4_096;
+/// The default of zstd, which the plug-in uses.
+const LEVEL: i32 = 3;
+
+/// The sizes of the chunks in the object.
+#[derive(Debug, PartialEq, Eq)]
+enum Stored {
+    /// The size of the original, and this many bytes more.
+    Longer(u64),
+    /// The position of each, and the end of the last.
+    At(Vec<u64>),
+}
+
+/// The places of a segment's bytes in its object.
+#[derive(Debug)]
+pub(super) struct Chunks {
+    /// The size of the segment.
+    pub(super) size: u64,
+    chunk_bytes: u64,
+    /// A multiple of `chunk_bytes`.
+    pub(super) piece_bytes: u64,
+    stored: Stored,
+}
+
+impl Chunks {
+    /// A segment whose object is its file.
+    pub(super) const fn plain(size: u64, piece_bytes: u64) -> Self {
+        Self { size, chunk_bytes: piece_bytes, piece_bytes, stored: Stored::Longer(0) }
+    }
+
+    /// A segment that is sealed, or compressed to `sizes`. Pieces have at most `piece_bytes`, or one chunk.
+    pub(super) fn changed(
+        (size, chunk_bytes): (u64, u64),
+        sizes: Option<&[u32]>,
+        piece_bytes: u64,
+    ) -> Result<Self, Error> {
+        if !(1..=CHUNK_BYTES_MAX).contains(&chunk_bytes.min(size.max(1))) {
+            return Err(damaged(format!("chunks of {chunk_bytes} bytes cannot be read")));
+        }
+        let stored = match sizes {
+            None => Stored::Longer(SEAL_BYTES as u64),
+            Some(sizes) => {
+                let plain = chunk_bytes.min(size);
+                let is_possible =
+                    |one: &u32| (1..=plain + plain / 64 + 256).contains(&u64::from(*one));
+                if sizes.len() as u64 != size.div_ceil(chunk_bytes)
+                    || !sizes.iter().all(is_possible)
+                {
+                    return Err(damaged("the sizes of its chunks do not fit the segment"));
+                }
+                let ends = sizes.iter().scan(0, |end, size| {
+                    *end += u64::from(*size);
+                    Some(*end)
+                });
+                Stored::At([0].into_iter().chain(ends).collect())
+            }
+        };
+        let piece_bytes = chunk_bytes * (piece_bytes / chunk_bytes).clamp(1, PIECE_CHUNKS_MAX);
+        Ok(Self { size, chunk_bytes, piece_bytes, stored })
+    }
+
+    /// The memory that this takes, besides its own size.
+    pub(super) const fn heap_bytes(&self) -> usize {
+        match &self.stored {
+            Stored::Longer(_) => 0,
+            Stored::At(positions) => positions.len() * size_of::<u64>(),
+        }
+    }
+
+    pub(super) fn is_plain(&self) -> bool {
+        self.stored == Stored::Longer(0)
+    }
+
+    pub(super) const fn pieces(&self) -> u64 {
+        self.size.div_ceil(self.piece_bytes)
+    }
+
+    /// The bytes of the segment that a piece has.
+    pub(super) fn piece(&self, number: u64) -> Range<u64> {
+        number * self.piece_bytes..self.size.min((number + 1) * self.piece_bytes)
+    }
+
+    /// The place in the object of a range of whole chunks.
+    pub(super) fn in_object(&self, range: &Range<u64>) -> Range<u64> {
+        let at = |position: u64| match (&self.stored, position.div_ceil(self.chunk_bytes)) {
+            (Stored::Longer(by), before) => position + before * by,
+            (Stored::At(positions), before) => positions[before as usize],
+        };
+        at(range.start)..at(range.end)
+    }
+
+    /// The bytes of a piece, from all of those that the object has for it. This computes for milliseconds.
+    pub(super) fn unpack(
+        &self,
+        number: u64,
+        stored: Bytes,
+        key: Option<&DataKey>,
+    ) -> Result<Bytes, Error> {
+        let piece = self.piece(number);
+        let base = self.in_object(&piece).start;
+        let (mut stored, mut plain) =
+            (Vec::from(stored), vec![0; (piece.end - piece.start) as usize]);
+        let mut start = piece.start;
+        for target in plain.chunks_mut(self.chunk_bytes as usize) {
+            let place = self.in_object(&(start..start + target.len() as u64));
+            let chunk = &mut stored[(place.start - base) as usize..(place.end - base) as usize];
+            let chunk = match key {
+                Some(key) => key.open(chunk)?,
+                None => &*chunk,
+            };
+            match self.stored {
+                Stored::Longer(_) if chunk.len() == target.len() => target.copy_from_slice(chunk),
+                Stored::At(_)
+                    if zstd::bulk::decompress_to_buffer(chunk, target).ok()
+                        == Some(target.len()) => {}
+                _ => return Err(damaged(format!("the chunk at byte {start} cannot be unpacked"))),
+            }
+            start += target.len() as u64;
+        }
+        Ok(plain.into())
+    }
+}
+
+/// A chunk as it is stored.
+pub(super) fn pack(chunk: &[u8], compresses: bool, key: Option<&DataKey>) -> Vec<u8> {
+    let packed = if compresses { compressed(chunk) } else { chunk.to_vec() };
+    match key {
+        Some(key) => key.seal(&packed),
+        None => packed,
+    }
+}
+
+/// One frame that states the size of its content, as the plug-in's reader demands.
+fn compressed(bytes: &[u8]) -> Vec<u8> {
+    zstd::bulk::compress(bytes, LEVEL).expect("the buffer has room for the worst case")
+}
+
+/// The sizes of compressed chunks as a manifest has them: base64 of zstd of the count, the least size, the width of the
+/// differences to it, these differences, and the last size. One size is only the count and that size.
+pub(super) fn encode_sizes(sizes: &[u32]) -> String {
+    let mut bytes = (sizes.len() as u32).to_be_bytes().to_vec();
+    if let Some((last, others)) = sizes.split_last() {
+        if let (Some(least), Some(most)) = (others.iter().min(), others.iter().max()) {
+            let unused = ((most - least).leading_zeros() as usize / 8).min(3);
+            bytes.extend(least.to_be_bytes().into_iter().chain([4 - unused as u8]));
+            for size in others {
+                bytes.extend(&(size - least).to_be_bytes()[unused..]);
+            }
+        }
+        bytes.extend(last.to_be_bytes());
+    }
+    STANDARD.encode(compressed(&bytes))
+}
+
+/// The reverse of [`encode_sizes`], if there are `count` sizes.
+pub(super) fn decode_sizes(text: &str, count: u64) -> Option<Vec<u32>> {
+    let count = (count <= CHUNKS_MAX).then_some(count as usize)?;
+    let bytes = zstd::bulk::decompress(&STANDARD.decode(text).ok()?, 9 + 4 * count).ok()?;
+    let number = |bytes: &[u8]| bytes.iter().fold(0, |sum, byte| sum << 8 | u32::from(*byte));
+    let rest = bytes.strip_prefix(&(count as u32).to_be_bytes())?;
+    if count < 2 {
+        return (rest.len() == 4 * count).then(|| rest.chunks(4).map(number).collect());
+    }
+    let (least, rest) = rest.split_first_chunk::<4>()?;
+    let (width, rest) = rest.split_first().filter(|(width, _)| (1..=4).contains(*width))?;
+    let (differences, last) = rest.split_last_chunk::<4>()?;
+    if differences.len() != (count - 1) * usize::from(*width) {
+        return None;
+    }
+    let sizes =
+        differences.chunks(usize::from(*width)).map(|one| number(least).checked_add(number(one)));
+    sizes.chain([Some(number(last))]).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sizes_have_the_form_of_the_plug_in() {
+        let text = STANDARD.decode(encode_sizes(&[1_000, 1_010, 500])).expect("base64");
+        let expected = [0, 0, 0, 3, 0, 0, 3, 0xe8, 1, 0, 0x0a, 0, 0, 1, 0xf4];
+        assert_eq!(zstd::bulk::decompress(&text, 100).expect("zstd"), expected);
+        for sizes in [&[][..], &[7], &[7, 7], &[1, 257, 3], &[70_000, 1, 2], &[u32::MAX, 0, 5]] {
+            let (text, count) = (encode_sizes(sizes), sizes.len() as u64);
+            assert_eq!(decode_sizes(&text, count).as_deref(), Some(sizes));
+            assert_eq!(
+                (decode_sizes(&text, count + 1), decode_sizes(&text, u64::MAX)),
+                (None, None)
+            );
+        }
+    }
+
+    #[test]
+    fn a_chunk_is_never_unpacked_beyond_its_size() {
+        let bomb = compressed(&[0; 100_000]);
+        let chunks =
+            Chunks::changed((100, 100), Some(&[bomb.len() as u32]), 100).expect("it may be");
+        assert!(matches!(chunks.unpack(0, bomb.into(), None), Err(Error::Damaged(_))));
+    }
+}

@@ -1,0 +1,159 @@
+//! The keys of a copy's objects, in both layouts, and the custom metadata that may name them. Pure.
+//!
+//! ```text
+//! Aiven's    PREFIX + TOPIC-TOPICID/PARTITION/OFFSET-ID   .log .indexes .rsm-manifest
+//! Kafka's    TOPIC-PARTITION-TOPICID/OFFSET-ID            .log .index .timeindex .snapshot …
+//! ```
+
+use bytes::Bytes;
+
+use super::{Error, IndexKind, SegmentKey, damaged};
+use crate::types::{Offset, PartitionId, TopicId, Uuid};
+use crate::wire::codec::{Reader, Writer};
+
+pub(super) const LOG: &str = ".log";
+pub(super) const INDEXES: &str = ".indexes";
+pub(super) const MANIFEST: &str = ".rsm-manifest";
+/// The endings in Kafka's layout: those of the indexes in their order, then that of the log.
+const FILES: [&str; 6] =
+    [".index", ".timeindex", ".snapshot", ".leader_epoch_checkpoint", ".txnindex", LOG];
+/// The letters of an id.
+const ID_LETTERS: usize = 22;
+
+/// The tagged fields of custom metadata, by their names in the settings. The index is the tag.
+pub(super) const FIELDS: [&str; 3] = ["REMOTE_SIZE", "OBJECT_PREFIX", "OBJECT_KEY"];
+
+/// The arrangement of objects.
+#[derive(Clone, Debug)]
+pub(super) enum Layout {
+    /// Three objects for each copy, behind this prefix.
+    Aiven(String),
+    /// The files of the segment as they are.
+    Kafka,
+}
+
+/// The ending of an index in Kafka's layout.
+pub(super) const fn ending_of(kind: IndexKind) -> &'static str {
+    FILES[kind as usize]
+}
+
+impl Layout {
+    pub(super) fn prefix(&self) -> &str {
+        match self {
+            Self::Aiven(prefix) => prefix,
+            Self::Kafka => "",
+        }
+    }
+
+    /// The endings of all objects that a copy may have.
+    pub(super) const fn endings(&self) -> &'static [&'static str] {
+        match self {
+            Self::Aiven(_) => &[MANIFEST, INDEXES, LOG],
+            Self::Kafka => &FILES,
+        }
+    }
+
+    /// The folder of a partition, without the prefix.
+    pub(super) fn folder(&self, topic: &str, topic_id: TopicId, partition: PartitionId) -> String {
+        match self {
+            Self::Aiven(_) => format!("{topic}-{topic_id}/{partition}/"),
+            Self::Kafka => format!("{topic}-{partition}-{topic_id}/"),
+        }
+    }
+
+    /// The keys of a copy without prefix and ending. Errors name a copy by it.
+    pub(super) fn name(&self, key: &SegmentKey) -> String {
+        let folder = self.folder(&key.topic, key.topic_id, key.partition);
+        format!("{folder}{:020}-{}", key.start_offset, key.id)
+    }
+
+    /// The keys of a copy without their ending: where its custom metadata says, or else where the settings do.
+    pub(super) fn stem(&self, key: &SegmentKey) -> Result<String, Error> {
+        let (prefix, name) = match (self, &key.custom_metadata) {
+            (Self::Aiven(_), Some(bytes)) if !bytes.is_empty() => {
+                place_in(bytes).ok_or_else(|| damaged("its custom metadata cannot be read"))?
+            }
+            _ => (None, None),
+        };
+        Ok(prefix.unwrap_or_else(|| self.prefix().to_owned())
+            + &name.unwrap_or_else(|| self.name(key)))
+    }
+
+    /// The custom metadata with the wanted ones of [`FIELDS`].
+    pub(super) fn custom_metadata(
+        &self,
+        key: &SegmentKey,
+        stored_bytes: u64,
+        wanted: [bool; 3],
+    ) -> Option<Bytes> {
+        let values = [varlong(stored_bytes), compact(self.prefix()), compact(&self.name(key))];
+        let fields: Vec<_> = (0..).zip(values).filter(|(tag, _)| wanted[*tag as usize]).collect();
+        let mut writer = Writer::new();
+        writer.uvarint(fields.len() as u32);
+        for (tag, value) in &fields {
+            writer.uvarint(*tag);
+            writer.uvarint(value.len() as u32);
+            writer.put(value);
+        }
+        (!fields.is_empty()).then(|| writer.freeze())
+    }
+}
+
+/// A number that is not negative, in zigzag form.
+fn varlong(number: u64) -> Bytes {
+    let (mut rest, mut bytes) = (number << 1, Vec::new());
+    while rest >= 0x80 {
+        bytes.push(rest as u8 | 0x80);
+        rest >>= 7;
+    }
+    bytes.push(rest as u8);
+    bytes.into()
+}
+
+fn compact(text: &str) -> Bytes {
+    let mut writer = Writer::new();
+    writer.uvarint(text.len() as u32 + 1);
+    writer.put(text.as_bytes());
+    writer.freeze()
+}
+
+/// The prefix and the name in custom metadata.
+fn place_in(bytes: &Bytes) -> Option<(Option<String>, Option<String>)> {
+    let text = |field: Bytes| {
+        let mut reader = Reader::new(field);
+        let len = reader.uvarint().ok()?.checked_sub(1)?;
+        String::from_utf8(reader.bytes(len as usize).ok()?.to_vec()).ok()
+    };
+    let (mut reader, mut place) = (Reader::new(bytes.clone()), (None, None));
+    for _ in 0..reader.uvarint().ok()? {
+        let (tag, size) = (reader.uvarint().ok()?, reader.uvarint().ok()?);
+        let field = reader.bytes(size as usize).ok()?;
+        match tag {
+            1 => place.0 = Some(text(field)?),
+            2 => place.1 = Some(text(field)?),
+            _ => {}
+        }
+    }
+    Some(place)
+}
+
+/// Reads `FRONT-ID/`, where the front may be a topic's name.
+pub(super) fn split_id(folder: &str) -> Option<(&str, Uuid)> {
+    let name = folder.strip_suffix('/')?;
+    let (front, id) = name.split_at_checked(name.len().checked_sub(ID_LETTERS)?)?;
+    let front = front.strip_suffix('-')?;
+    let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    (!front.is_empty() && front.bytes().all(is_legal)).then_some((front, id.parse().ok()?))
+}
+
+/// Reads the number of a partition, as it is written.
+pub(super) fn partition_in(text: &str) -> Option<PartitionId> {
+    text.parse().ok().filter(|number: &PartitionId| *number >= 0 && number.to_string() == text)
+}
+
+/// Reads `OFFSET-ID.ENDING`.
+pub(super) fn split_file(name: &str) -> Option<(Offset, Uuid, &str)> {
+    let (offset, rest) = name.split_once('-').filter(|(offset, _)| offset.len() == 20)?;
+    let (id, ending) = rest.split_at_checked(ID_LETTERS)?;
+    ending.starts_with('.').then_some((offset.parse().ok()?, id.parse().ok()?, ending))
+}

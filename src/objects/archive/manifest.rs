@@ -1,0 +1,163 @@
+//! The manifest of a copy in Aiven's format: JSON that says where chunks and indexes are. Pure.
+
+use std::ops::Range;
+
+use serde_json::{Map, Value, json};
+
+use super::chunks::{Chunks, decode_sizes, encode_sizes};
+use super::sealing::{DataKey, KeyRing, SEAL_BYTES, Wrapped};
+use super::{Error, NewCopy, damaged};
+use crate::types::Offset;
+
+/// The largest manifest. That of a segment with a million compressed chunks has some 3 MB.
+pub(super) const BYTES_MAX: usize = 16 << 20;
+/// The most bytes of a manifest that are not in a text. Parsed values take many times their size.
+const STRUCTURE_MAX: usize = 256 << 10;
+/// The largest index.
+pub(super) const INDEX_BYTES_MAX: usize = 128 << 20;
+/// The names of the indexes, in their order.
+const INDEXES: [&str; 5] =
+    ["offset", "timestamp", "producerSnapshot", "leaderEpoch", "transaction"];
+
+/// The facts for reading a copy.
+pub(super) struct Manifest {
+    pub(super) chunks: Chunks,
+    /// The places of the indexes in their object, in their order.
+    pub(super) indexes: [Option<Range<u64>>; 5],
+    pub(super) key: Option<DataKey>,
+    /// The last offset, if it is stated.
+    pub(super) end_offset: Option<Offset>,
+}
+
+/// The facts of a copy whose log and indexes are written.
+pub(super) struct Written {
+    pub(super) chunk_bytes: u64,
+    /// The stored size of each chunk, if they are compressed.
+    pub(super) sizes: Option<Vec<u32>>,
+    /// The stored size of each index.
+    pub(super) indexes: [Option<usize>; 5],
+    pub(super) key: Option<Wrapped>,
+}
+
+/// The manifest, with its fields in the plug-in's order.
+pub(super) fn encode(copy: &NewCopy, written: &Written) -> Vec<u8> {
+    let (size, chunk_bytes) = (copy.size, written.chunk_bytes);
+    let kind = if written.sizes.is_some() { "variable" } else { "fixed" };
+    let mut chunks =
+        json!({"type": kind, "originalChunkSize": chunk_bytes, "originalFileSize": size});
+    if let Some(sizes) = &written.sizes {
+        chunks["transformedChunks"] = encode_sizes(sizes).into();
+    } else {
+        let more = if written.key.is_some() { SEAL_BYTES as u64 } else { 0 };
+        chunks["transformedChunkSize"] = (chunk_bytes + more).into();
+        chunks["finalTransformedChunkSize"] = (last_chunk(size, chunk_bytes) + more).into();
+    }
+    let (mut indexes, mut position) = (Map::new(), 0);
+    for (name, size) in INDEXES.into_iter().zip(written.indexes) {
+        let place = size.map(|size| json!({"position": position, "size": size}));
+        indexes.insert(name.to_owned(), place.into());
+        position += size.unwrap_or(0);
+    }
+    let mut manifest = json!({
+        "version": "1",
+        "chunkIndex": chunks,
+        "segmentIndexes": indexes,
+        "compression": written.sizes.is_some(),
+    });
+    if let Some(key) = &written.key {
+        manifest["encryption"] = json!({"dataKey": key.data_key, "aad": key.aad});
+    }
+    let key = &copy.key;
+    let epochs = copy.leader_epochs.iter().map(|(epoch, start)| (epoch.to_string(), json!(start)));
+    let partition = json!({
+        "topicId": key.topic_id.to_string(),
+        "topicPartition": {"topic": key.topic, "partition": key.partition},
+    });
+    manifest["remoteLogSegmentMetadata"] = json!({
+        "remoteLogSegmentId": {"topicIdPartition": partition, "id": key.id.to_string()},
+        "startOffset": key.start_offset,
+        "endOffset": copy.end_offset,
+        "maxTimestampMs": copy.max_timestamp,
+        "brokerId": copy.broker_id,
+        "eventTimestampMs": copy.event_timestamp,
+        "segmentLeaderEpochs": epochs.collect::<Map<_, _>>(),
+    });
+    manifest.to_string().into_bytes()
+}
+
+const fn last_chunk(size: u64, chunk_bytes: u64) -> u64 {
+    if size == 0 { 0 } else { (size - 1) % chunk_bytes + 1 }
+}
+
+/// One of Java's `int` that is not negative.
+fn number(parent: &Value, name: &str) -> Result<u64, Error> {
+    let number = parent[name].as_u64().filter(|number| i32::try_from(*number).is_ok());
+    number.ok_or_else(|| damaged(format!("its manifest has no valid {name}")))
+}
+
+/// Reads a manifest. Opening its key computes for milliseconds.
+pub(super) fn decode(
+    bytes: &[u8],
+    keys: Option<&KeyRing>,
+    piece_bytes: u64,
+) -> Result<Manifest, Error> {
+    let is_letter = |byte: &&u8| byte.is_ascii_alphanumeric() || b"+/=".contains(byte);
+    if bytes.len() - bytes.iter().filter(is_letter).count() > STRUCTURE_MAX {
+        return Err(damaged("its manifest has too many parts"));
+    }
+    let manifest: Value = serde_json::from_slice(bytes)
+        .map_err(|error| damaged(format!("its manifest is no JSON: {error}")))?;
+    if manifest["version"] != "1" {
+        return Err(damaged("its manifest is not of version 1"));
+    }
+    let key = match &manifest["encryption"] {
+        Value::Null => None,
+        encryption => {
+            let text = |name: &str| encryption[name].as_str().unwrap_or_default().to_owned();
+            let why = "it is encrypted, and the settings have no encryption.enabled=true with its key pair";
+            let keys = keys.ok_or_else(|| Error::Refused(why.to_owned()))?;
+            Some(keys.unwrap_key(&Wrapped { data_key: text("dataKey"), aad: text("aad") })?)
+        }
+    };
+    let mut indexes = [const { None }; 5];
+    for (place, name) in indexes.iter_mut().zip(INDEXES) {
+        let index = &manifest["segmentIndexes"][name];
+        if name != "transaction" || !index.is_null() {
+            let (position, size) = (number(index, "position")?, number(index, "size")?);
+            if size > INDEX_BYTES_MAX as u64 {
+                return Err(damaged(format!("its index {name} claims {size} bytes")));
+            }
+            *place = Some(position..position + size);
+        }
+    }
+    let chunks = chunks_of(&manifest, key.is_some(), piece_bytes)?;
+    let end_offset = manifest["remoteLogSegmentMetadata"]["endOffset"].as_i64();
+    Ok(Manifest { chunks, indexes, key, end_offset })
+}
+
+fn chunks_of(manifest: &Value, is_sealed: bool, piece_bytes: u64) -> Result<Chunks, Error> {
+    let index = &manifest["chunkIndex"];
+    let (size, chunk_bytes) =
+        (number(index, "originalFileSize")?, number(index, "originalChunkSize")?);
+    let wrong = || damaged("the chunks in its manifest do not fit together");
+    match (index["type"].as_str(), manifest["compression"].as_bool()) {
+        _ if chunk_bytes == 0 => Err(wrong()),
+        (Some("variable"), Some(true)) => {
+            let text = index["transformedChunks"].as_str().unwrap_or_default();
+            let sizes = decode_sizes(text, size.div_ceil(chunk_bytes)).ok_or_else(wrong)?;
+            Chunks::changed((size, chunk_bytes), Some(&sizes), piece_bytes)
+        }
+        (Some("fixed"), Some(false)) => {
+            let more = if is_sealed { SEAL_BYTES as u64 } else { 0 };
+            let fits = number(index, "transformedChunkSize")? == chunk_bytes + more
+                && number(index, "finalTransformedChunkSize")?
+                    == last_chunk(size, chunk_bytes) + more;
+            match (fits, is_sealed) {
+                (false, _) => Err(wrong()),
+                (true, false) => Ok(Chunks::plain(size, piece_bytes)),
+                (true, true) => Chunks::changed((size, chunk_bytes), None, piece_bytes),
+            }
+        }
+        _ => Err(wrong()),
+    }
+}

@@ -1,0 +1,230 @@
+//! The copies of segments in a store (KIP-405), in the format of Aiven's plug-in or of Kafka's test plug-in.
+//!
+//! Read `settings` and `layout` (the names of objects), then `manifest` with `chunks`, `sealing` and `rsa` (their
+//! bytes), then `writing`, `reading` with `cache`, and `listing`. Transfers run on the thread of `worker`.
+//!
+//! Invariants:
+//! * The object that makes a copy count is written last.
+//! * Bytes from a store are hostile: they cause no panic, and no size in them is believed beyond a limit. Batches and
+//!   the content of indexes are not checked here: the reader does that.
+//! * One download serves all readers of its bytes, and goes on when they have left.
+//! * No error of the cache's disk fails a read.
+//! * No error or log line has a secret, or the prefix of the keys.
+
+mod cache;
+mod chunks;
+mod layout;
+mod listing;
+mod manifest;
+mod reading;
+mod rsa;
+mod sealing;
+mod settings;
+#[cfg(test)]
+mod tests;
+mod worker;
+mod writing;
+
+use std::fmt;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use crate::clock::Clock;
+use crate::log::files::{File, Files};
+pub use crate::object_store::Error;
+use crate::object_store::Store;
+use crate::types::{LeaderEpoch, Millis, NodeId, Offset, PartitionId, TopicId, Uuid};
+use cache::Cache;
+use sealing::KeyRing;
+use settings::Place;
+pub use settings::{Settings, is_secret};
+use worker::Worker;
+
+/// The name of one copy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SegmentKey {
+    /// The topic's name.
+    pub topic: String,
+    /// The topic's id.
+    pub topic_id: TopicId,
+    /// The partition's number.
+    pub partition: PartitionId,
+    /// The segment's base offset.
+    pub start_offset: Offset,
+    /// The id of the copy. Each attempt to copy a segment has another.
+    pub id: Uuid,
+    /// The bytes that [`Archive::copy`] has returned. They may name another place than the settings do.
+    pub custom_metadata: Option<Bytes>,
+}
+
+/// One of the files beside a segment, in the order in which they are stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum IndexKind {
+    /// `.index`.
+    Offset,
+    /// `.timeindex`.
+    Time,
+    /// The snapshot of the producers at the segment's end.
+    Producers,
+    /// `leader-epoch-checkpoint`, up to the segment's end.
+    LeaderEpochs,
+    /// `.txnindex`.
+    Transactions,
+}
+
+impl IndexKind {
+    const ALL: [Self; 5] =
+        [Self::Offset, Self::Time, Self::Producers, Self::LeaderEpochs, Self::Transactions];
+}
+
+/// A segment to copy.
+#[derive(Clone, Debug)]
+pub struct NewCopy {
+    /// The name of the copy.
+    pub key: SegmentKey,
+    /// The last offset.
+    pub end_offset: Offset,
+    /// The newest timestamp.
+    pub max_timestamp: Millis,
+    /// The node that copies it.
+    pub broker_id: NodeId,
+    /// The time at which the copy begins.
+    pub event_timestamp: Millis,
+    /// The segment's epochs, with their first offsets in it.
+    pub leader_epochs: Vec<(LeaderEpoch, Offset)>,
+    /// The batches, which are copied as they are.
+    pub log: Arc<dyn File>,
+    /// Their size in bytes.
+    pub size: u64,
+    /// See [`IndexKind::Offset`].
+    pub offset_index: Bytes,
+    /// See [`IndexKind::Time`].
+    pub time_index: Bytes,
+    /// See [`IndexKind::Producers`].
+    pub producers: Bytes,
+    /// See [`IndexKind::LeaderEpochs`].
+    pub leader_epoch_checkpoint: Bytes,
+    /// See [`IndexKind::Transactions`].
+    pub transactions: Option<Bytes>,
+}
+
+/// A finished copy.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Copied {
+    /// The bytes to keep with the copy's metadata, if the settings ask for any.
+    pub custom_metadata: Option<Bytes>,
+    /// The size of all its objects.
+    pub stored_bytes: u64,
+}
+
+/// A copy as the store shows it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Listed {
+    /// Its name.
+    pub key: SegmentKey,
+    /// Whether it has all its objects.
+    pub is_complete: bool,
+    /// The time of its newest object, by the store's clock.
+    pub modified: Millis,
+    /// The size of all its objects.
+    pub stored_bytes: u64,
+}
+
+/// Counts since the start, and the present state of the cache.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Statistics {
+    /// Reads of records that the cache has served.
+    pub hits: u64,
+    /// Reads of records that have waited for a download.
+    pub misses: u64,
+    /// Downloads that run.
+    pub downloads_running: u64,
+    /// Downloads that wait for their turn.
+    pub downloads_waiting: u64,
+    /// The bytes in memory.
+    pub memory_bytes: u64,
+    /// The bytes on the disk.
+    pub disk_bytes: u64,
+    /// Failed reads and writes of the disk.
+    pub disk_errors: u64,
+    /// Attempts at requests to the store.
+    pub requests: u64,
+    /// Those of them that were repetitions.
+    pub retries: u64,
+}
+
+/// The things that an archive takes from its node.
+#[derive(Clone, Debug)]
+pub struct Surroundings {
+    /// The disk of the cache.
+    pub files: Arc<dyn Files>,
+    /// The directory of the cache, unless the settings name one. With none, the cache is in memory in any case.
+    pub cache_dir: Option<PathBuf>,
+    /// Tells the age of the cache's entries.
+    pub clock: Clock,
+    /// A store in the place of that of the settings. Transfers then run on the caller's runtime, as a simulation needs.
+    pub store: Option<Store>,
+}
+
+/// See the module. Clones share everything, and work on any runtime.
+#[derive(Clone)]
+pub struct Archive(Arc<Shared>);
+
+struct Shared {
+    settings: Settings,
+    store: Store,
+    /// None unless the settings switch encryption on.
+    keys: Option<KeyRing>,
+    cache: Arc<Cache>,
+    worker: Worker,
+    /// The time from which on the limit of the rate allows the next bytes of an upload.
+    uploads_free_at: Mutex<Option<Instant>>,
+}
+
+impl fmt::Debug for Archive {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Archive")
+    }
+}
+
+impl Archive {
+    /// Reads the files that the settings name, and empties the cache's directory. It sends nothing.
+    pub fn open(settings: &Settings, surroundings: Surroundings) -> Result<Self, String> {
+        let keys = settings.key_pairs.as_ref().map(KeyRing::read).transpose()?;
+        let (store, worker) = match (&surroundings.store, &settings.place) {
+            (Some(store), _) => (store.clone(), Worker::of_caller()),
+            (None, Place::Bucket(bucket)) => {
+                let variables = Arc::new(|name: &str| std::env::var(name).ok());
+                (Store::s3(bucket, variables, settings.patience)?, Worker::start()?)
+            }
+            (None, Place::Directory { root, must_exist }) => {
+                if *must_exist && !root.is_dir() {
+                    return Err(format!("the store {} is no directory", root.display()));
+                }
+                (Store::directory(root.clone(), settings.patience), Worker::start()?)
+            }
+        };
+        let cache = Cache::new(&settings.cache, surroundings, worker.clone());
+        let (settings, uploads_free_at) = (settings.clone(), Mutex::default());
+        Ok(Self(Arc::new(Shared { settings, store, keys, cache, worker, uploads_free_at })))
+    }
+
+    /// Whether new copies are encrypted.
+    pub fn is_encrypted(&self) -> bool {
+        self.0.keys.is_some()
+    }
+
+    /// Counts since the start, and the present state of the cache.
+    pub fn statistics(&self) -> Statistics {
+        let (requests, retries) = self.0.store.attempts();
+        Statistics { requests, retries, ..self.0.cache.statistics() }
+    }
+}
+
+fn damaged(why: impl Into<String>) -> Error {
+    Error::Damaged(why.into())
+}

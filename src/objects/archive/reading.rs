@@ -1,0 +1,183 @@
+//! Reads records and indexes of a copy through the cache, and downloads ahead of a reader.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::cache::{Download, Item, Key, Value};
+use super::chunks::Chunks;
+use super::layout::{INDEXES, LOG, Layout, MANIFEST, ending_of};
+use super::manifest::{self, INDEX_BYTES_MAX, Manifest};
+use super::{Archive, Error, IndexKind, SegmentKey, Shared};
+use crate::object_store::aside;
+use crate::types::Offset;
+
+/// The most pieces ahead of a reader.
+const AHEAD_MAX: u64 = 64;
+
+impl Archive {
+    /// The size of the segment's log, in bytes.
+    pub async fn size(&self, key: &SegmentKey) -> Result<u64, Error> {
+        Ok(self.manifest(key).await?.chunks.size)
+    }
+
+    /// The segment's last offset, if the copy states it. Those in Kafka's layout do not.
+    pub async fn stated_end(&self, key: &SegmentKey) -> Result<Option<Offset>, Error> {
+        Ok(self.manifest(key).await?.end_offset)
+    }
+
+    /// `len` bytes of the segment from `position` on; fewer only at its end. Nobody has checked their batches.
+    pub async fn read(&self, key: &SegmentKey, position: u64, len: usize) -> Result<Bytes, Error> {
+        let manifest = self.manifest(key).await?;
+        let chunks = &manifest.chunks;
+        let end = position.saturating_add(len as u64).min(chunks.size);
+        if position >= end {
+            return Ok(Bytes::new());
+        }
+        let (first, last) = (position / chunks.piece_bytes, (end - 1) / chunks.piece_bytes);
+        let mut parts = Vec::new();
+        for number in first..=last {
+            let (piece, cached) = (chunks.piece(number), piece_key(key, chunks, number));
+            let range = position.max(piece.start) - piece.start..end.min(piece.end) - piece.start;
+            let before = piece_key(key, chunks, number.saturating_sub(1));
+            // One look at a segment, as for an offset by time, costs only one further piece.
+            let is_sequential = self.0.cache.arrive(&cached, (number > 0).then_some(&before));
+            let download = || self.0.download_piece(key, &manifest, number);
+            let reading = self.0.cache.begin(cached, Some(range), &download);
+            self.read_ahead(key, &manifest, number + 1, if is_sequential { AHEAD_MAX } else { 1 });
+            parts.push(self.0.cache.bytes(reading, &download).await?.unwrap_or_default());
+        }
+        Ok(if parts.len() == 1 { parts.swap_remove(0) } else { parts.concat().into() })
+    }
+
+    /// An index, whose content nobody has checked. None only if the copy has no index of transactions.
+    pub async fn index(&self, key: &SegmentKey, kind: IndexKind) -> Result<Option<Bytes>, Error> {
+        let manifest = self.manifest(key).await?;
+        match (&self.0.settings.layout, &manifest.indexes[kind as usize]) {
+            (Layout::Aiven(_), None) => Ok(None),
+            (Layout::Aiven(_), Some(place)) if place.is_empty() => Ok(Some(Bytes::new())),
+            _ => {
+                let download = || self.0.download_index(key, &manifest, kind);
+                let reading = self.0.cache.begin(Key::new(key, Item::Index(kind)), None, &download);
+                self.0.cache.bytes(reading, &download).await
+            }
+        }
+    }
+
+    /// Begins to download the manifest, the offset index and the first records of a copy, and returns at once.
+    pub fn prefetch(&self, key: &SegmentKey) {
+        let Some(turn) = self.0.cache.turn_to_prefetch(key) else { return };
+        let (archive, key) = (self.clone(), key.clone());
+        self.0.worker.spawn(async move {
+            if let Ok(manifest) = archive.manifest(&key).await {
+                archive.read_ahead(&key, &manifest, 0, AHEAD_MAX);
+                // The reader gets the error, if it lasts.
+                let _ = archive.index(&key, IndexKind::Offset).await;
+            }
+            drop(turn);
+        });
+    }
+
+    /// Drops the cached records that overlap `range`, and the copy's indexes and manifest.
+    pub fn forget(&self, key: &SegmentKey, range: Range<u64>) {
+        self.0.cache.forget(key, &range);
+    }
+
+    async fn manifest(&self, key: &SegmentKey) -> Result<Arc<Manifest>, Error> {
+        let download = || self.0.download_manifest(key);
+        self.0.cache.manifest(Key::new(key, Item::Manifest), &download).await
+    }
+
+    /// Starts the downloads of at most `count` pieces from `first` on, as far as the settings and the cache allow.
+    fn read_ahead(&self, key: &SegmentKey, manifest: &Arc<Manifest>, first: u64, count: u64) {
+        let chunks = &manifest.chunks;
+        let count = count.min(self.0.settings.cache.read_ahead.div_ceil(chunks.piece_bytes));
+        for number in first..chunks.pieces().min(first + count) {
+            let download = || self.0.download_piece(key, manifest, number);
+            if !self.0.cache.fetch_ahead(piece_key(key, chunks, number), &download) {
+                break;
+            }
+        }
+    }
+}
+
+fn piece_key(key: &SegmentKey, chunks: &Chunks, number: u64) -> Key {
+    let Range { start, end } = chunks.piece(number);
+    Key::new(key, Item::Piece { start, end })
+}
+
+impl Shared {
+    /// The download that `work` makes of the copy's objects, given their keys without the ending.
+    fn download<F: Future<Output = Result<Value, Error>> + Send + 'static>(
+        self: &Arc<Self>,
+        key: &SegmentKey,
+        bytes: u64,
+        work: impl FnOnce(Arc<Self>, String) -> F,
+    ) -> Download {
+        let name = self.settings.layout.name(key);
+        let work = self.settings.layout.stem(key).map(|stem| work(self.clone(), stem));
+        let work = async move { work?.await };
+        Download {
+            bytes,
+            work: Box::pin(async move { work.await.map_err(|error| error.about(&name)) }),
+        }
+    }
+
+    fn download_manifest(self: &Arc<Self>, key: &SegmentKey) -> Download {
+        self.download(key, 0, |shared, stem| async move {
+            let piece_bytes = shared.settings.piece_bytes;
+            let manifest = if let Layout::Kafka = shared.settings.layout {
+                let chunks = Chunks::plain(shared.store.size(&(stem + LOG)).await?, piece_bytes);
+                Manifest { chunks, indexes: [const { None }; 5], key: None, end_offset: None }
+            } else {
+                let bytes = shared.store.get(&(stem + MANIFEST), manifest::BYTES_MAX).await?;
+                aside(move || manifest::decode(&bytes, shared.keys.as_ref(), piece_bytes)).await?
+            };
+            Ok(Value::Manifest(Arc::new(manifest)))
+        })
+    }
+
+    fn download_index(
+        self: &Arc<Self>,
+        key: &SegmentKey,
+        manifest: &Arc<Manifest>,
+        kind: IndexKind,
+    ) -> Download {
+        let (manifest, place) = (manifest.clone(), manifest.indexes[kind as usize].clone());
+        let bytes = place.as_ref().map_or(0, |place| place.end - place.start);
+        self.download(key, bytes, move |shared, stem| async move {
+            let Some(place) = place else {
+                return match shared.store.get(&(stem + ending_of(kind)), INDEX_BYTES_MAX).await {
+                    Err(Error::NotFound(_)) if kind == IndexKind::Transactions => Ok(Value::Absent),
+                    found => found.map(Value::Bytes),
+                };
+            };
+            let stored = shared.store.get_range(&(stem + INDEXES), place).await?;
+            let opened = aside(move || match &manifest.key {
+                Some(key) => key.open(&mut Vec::from(stored)).map(Bytes::copy_from_slice),
+                None => Ok(stored),
+            });
+            opened.await.map(Value::Bytes)
+        })
+    }
+
+    fn download_piece(
+        self: &Arc<Self>,
+        key: &SegmentKey,
+        manifest: &Arc<Manifest>,
+        number: u64,
+    ) -> Download {
+        let (manifest, piece) = (manifest.clone(), manifest.chunks.piece(number));
+        self.download(key, piece.end - piece.start, move |shared, stem| async move {
+            let place = manifest.chunks.in_object(&piece);
+            let stored = shared.store.get_range(&(stem + LOG), place).await?;
+            if manifest.chunks.is_plain() {
+                return Ok(Value::Bytes(stored));
+            }
+            let plain =
+                aside(move || manifest.chunks.unpack(number, stored, manifest.key.as_ref()));
+            plain.await.map(Value::Bytes)
+        })
+    }
+}

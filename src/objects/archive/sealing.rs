@@ -1,0 +1,125 @@
+//! The encryption of Aiven's format. Each copy has a key of its own for AES-256-GCM, which its manifest keeps under one
+//! of the operator's RSA keys. A sealed chunk is a nonce, the encrypted bytes, and a tag.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+
+use super::rsa::KeyPair;
+use super::{Error, damaged};
+use crate::encoding;
+use crate::random::entropy;
+
+/// The bytes by which sealing makes a chunk longer.
+pub(super) const SEAL_BYTES: usize = NONCE_LEN + 16;
+
+/// The files of the operator's keys.
+#[derive(Clone, Debug)]
+pub(super) struct KeyFiles {
+    /// The id of the pair for new copies, which is among `pairs`.
+    pub(super) active: String,
+    /// The public and the private key, by their id.
+    pub(super) pairs: BTreeMap<String, [PathBuf; 2]>,
+}
+
+/// The operator's keys.
+pub(super) struct KeyRing {
+    active: String,
+    pairs: BTreeMap<String, KeyPair>,
+}
+
+/// The key of one copy, and the additional data that its tags cover.
+pub(super) struct DataKey {
+    key: LessSafeKey,
+    aad: Vec<u8>,
+}
+
+/// The same as a manifest has it.
+pub(super) struct Wrapped {
+    /// `ID:BASE64`.
+    pub(super) data_key: String,
+    pub(super) aad: String,
+}
+
+fn secret() -> [u8; 32] {
+    let halves = [entropy(), entropy()];
+    std::array::from_fn(|at| halves[at / 16][at % 16])
+}
+
+/// The bytes of the first section of a PEM file.
+fn pem(path: &PathBuf) -> Result<Vec<u8>, String> {
+    let name = path.display();
+    let bytes = std::fs::read(path).map_err(|error| format!("{name} cannot be read: {error}"))?;
+    let content = encoding::decode(&bytes).and_then(|text| {
+        let body = text.split_once("-----BEGIN ")?.1.split("-----").nth(1)?;
+        STANDARD.decode(body.split_whitespace().collect::<String>()).ok()
+    });
+    content.ok_or_else(|| format!("{name} is no key in PEM without a password"))
+}
+
+impl KeyRing {
+    pub(super) fn read(files: &KeyFiles) -> Result<Self, String> {
+        let mut pairs = BTreeMap::new();
+        for (id, [public, private]) in &files.pairs {
+            let pair = pem(public).and_then(|public| KeyPair::new(&public, &pem(private)?));
+            pairs.insert(id.clone(), pair.map_err(|why| format!("the key pair {id}: {why}"))?);
+        }
+        Ok(Self { active: files.active.clone(), pairs })
+    }
+
+    /// The key for a new copy.
+    pub(super) fn new_key(&self) -> (DataKey, Wrapped) {
+        let pair = self.pairs.get(&self.active).expect("the settings have checked the id");
+        let (key, aad) = (secret(), secret());
+        let wrapped = pair.wrap(&key, [secret(), secret()].as_flattened());
+        let data_key = format!("{}:{}", self.active, STANDARD.encode(wrapped));
+        (DataKey::new(&key, aad.to_vec()), Wrapped { data_key, aad: STANDARD.encode(aad) })
+    }
+
+    pub(super) fn unwrap_key(&self, wrapped: &Wrapped) -> Result<DataKey, Error> {
+        let parts = wrapped.data_key.split_once(':').and_then(|(id, key)| {
+            let aad = STANDARD.decode(&wrapped.aad).ok().filter(|aad| aad.len() <= 1_024)?;
+            Some((id, STANDARD.decode(key).ok()?, aad)).filter(|_| id.len() <= 256)
+        });
+        let (id, key, aad) = parts.ok_or_else(|| damaged("its manifest has no valid key"))?;
+        let pair = self.pairs.get(id).ok_or_else(|| {
+            Error::Refused(format!(
+                "it is encrypted by the key pair {id:?}, which encryption.key.pairs lacks"
+            ))
+        })?;
+        let key = pair.unwrap_key(&key);
+        let key =
+            key.ok_or_else(|| Error::Refused(format!("the key pair {id:?} does not open it")))?;
+        Ok(DataKey::new(&key, aad))
+    }
+}
+
+impl DataKey {
+    fn new(key: &[u8; 32], aad: Vec<u8>) -> Self {
+        let key = UnboundKey::new(&AES_256_GCM, key).expect("the key has 32 bytes");
+        Self { key: LessSafeKey::new(key), aad }
+    }
+
+    pub(super) fn seal(&self, plain: &[u8]) -> Vec<u8> {
+        let nonce = *entropy().first_chunk().expect("a nonce is shorter");
+        let mut sealed = Vec::with_capacity(plain.len() + SEAL_BYTES);
+        sealed.extend_from_slice(&nonce);
+        sealed.extend_from_slice(plain);
+        let (nonce, aad) = (Nonce::assume_unique_for_key(nonce), Aad::from(&self.aad));
+        let tag = self.key.seal_in_place_separate_tag(nonce, aad, &mut sealed[NONCE_LEN..]);
+        sealed.extend_from_slice(tag.expect("a chunk is far below the limit of GCM").as_ref());
+        sealed
+    }
+
+    /// Opens a chunk in place.
+    pub(super) fn open<'a>(&self, sealed: &'a mut [u8]) -> Result<&'a [u8], Error> {
+        let opened = sealed.split_first_chunk_mut().and_then(|(nonce, rest)| {
+            let nonce = Nonce::assume_unique_for_key(*nonce);
+            self.key.open_in_place(nonce, Aad::from(&self.aad), rest).ok()
+        });
+        opened.map(|plain| &*plain).ok_or_else(|| damaged("encrypted bytes of it were changed"))
+    }
+}

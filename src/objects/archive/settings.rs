@@ -1,0 +1,404 @@
+//! The settings of both plug-ins, from the keys behind `rsm.config.`. Pure.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use super::cache::Limits;
+use super::chunks::CHUNK_BYTES_MAX;
+use super::layout::{FIELDS, Layout};
+use super::sealing::KeyFiles;
+use crate::http::Url;
+use crate::object_store::Patience;
+use crate::object_store::s3::{self, Keys, Origin, Source};
+
+const AIVEN: &str = "io.aiven.kafka.tieredstorage.RemoteStorageManager";
+const KAFKA: &str = "org.apache.kafka.server.log.remote.storage.LocalTieredStorage";
+const BACKENDS: &str = "io.aiven.kafka.tieredstorage.storage.";
+const CACHES: &str = "io.aiven.kafka.tieredstorage.fetch.cache.";
+const PROVIDERS: &str = "software.amazon.awssdk.auth.credentials.";
+
+const INT_MAX: i64 = i32::MAX as i64;
+/// Longer times count as this one, so that no deadline overflows.
+const TIME_MAX_MS: i64 = 24 * 3_600_000;
+/// The keys that tune threads and metrics of the plug-ins, by their ends. They are accepted without a word.
+const IDLE: [&str; 11] = [
+    ".get.timeout.ms",
+    ".thread.pool.size",
+    "metrics.num.samples",
+    "metrics.recording.level",
+    "metrics.sample.window.ms",
+    "key.prefix.mask",
+    "storage.aws.checksum.check.enabled",
+    "storage.overwrite.enabled",
+    "fetch.indexes.cache.retention.ms",
+    "broker.id",
+    "node.id",
+];
+
+/// The store.
+#[derive(Clone, Debug)]
+pub(super) enum Place {
+    Bucket(s3::Settings),
+    Directory { root: PathBuf, must_exist: bool },
+}
+
+/// The choice of copies to compress.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Compression {
+    Never,
+    /// Those whose first batch is not compressed.
+    Heuristic,
+    Always,
+}
+
+/// Checked settings. Their `Debug` text has no secret.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    pub(super) place: Place,
+    pub(super) layout: Layout,
+    pub(super) patience: Patience,
+    pub(super) chunk_bytes: u64,
+    /// The size of a download.
+    pub(super) piece_bytes: u64,
+    /// The size of a part of an upload.
+    pub(super) part_bytes: usize,
+    pub(super) compression: Compression,
+    pub(super) key_pairs: Option<KeyFiles>,
+    /// The wanted ones of [`FIELDS`].
+    pub(super) fields: [bool; 3],
+    /// In bytes a second.
+    pub(super) upload_rate: Option<u64>,
+    /// Whether copies are really deleted.
+    pub(super) deletes: bool,
+    pub(super) cache: Limits,
+    warnings: Vec<String>,
+}
+
+/// Whether the value of a key, without its prefix, must not be shown.
+pub fn is_secret(key: &str) -> bool {
+    let words = ["access.key", "token", "password", "username", "account.key", "connection.string"];
+    words.iter().any(|word| key.contains(word)) || key.ends_with("credentials.json")
+}
+
+/// The keys that are not read yet. An error never quotes a secret.
+struct Unread<'a> {
+    prefix: &'a str,
+    keys: BTreeMap<String, String>,
+    warnings: Vec<String>,
+}
+
+impl Unread<'_> {
+    fn text(&mut self, key: &str) -> Option<String> {
+        self.keys.remove(key).map(|value| value.trim().to_owned()).filter(|value| !value.is_empty())
+    }
+
+    fn needed(&mut self, key: &str) -> Result<String, String> {
+        self.text(key).ok_or_else(|| self.wrong(key, "is needed"))
+    }
+
+    fn wrong(&self, key: &str, why: &str) -> String {
+        format!("{}{key} {why}", self.prefix)
+    }
+
+    fn warn(&mut self, key: &str, why: &str) {
+        self.warnings.push(self.wrong(key, why));
+    }
+
+    fn flag(&mut self, key: &str) -> Result<Option<bool>, String> {
+        let parsed = self.text(key).map(|text| text.to_ascii_lowercase().parse());
+        parsed.transpose().map_err(|_| self.wrong(key, "must be true or false"))
+    }
+
+    fn number(&mut self, key: &str, range: RangeInclusive<i64>) -> Result<Option<i64>, String> {
+        let Some(text) = self.text(key) else { return Ok(None) };
+        let number = text.parse().ok().filter(|number| range.contains(number));
+        let why = format!("must be a number from {} to {}, not {text}", range.start(), range.end());
+        number.map(Some).ok_or_else(|| self.wrong(key, &why))
+    }
+
+    /// A size or a time, where -1 is `unlimited`.
+    fn limit(&mut self, key: &str, unlimited: u64) -> Result<Option<u64>, String> {
+        Ok(self.number(key, -1..=i64::MAX)?.map(|number| number.try_into().unwrap_or(unlimited)))
+    }
+
+    fn list(&mut self, key: &str) -> Vec<String> {
+        let text = self.text(key).unwrap_or_default();
+        text.split(',').map(|one| one.trim().to_owned()).filter(|one| !one.is_empty()).collect()
+    }
+}
+
+impl Settings {
+    /// Checks the settings of the plug-in `class`. `keys` are without their `prefix`, which is only for messages.
+    pub fn parse(
+        class: &str,
+        prefix: &str,
+        keys: &BTreeMap<String, String>,
+    ) -> Result<Self, String> {
+        let mut keys = Unread { prefix, keys: keys.clone(), warnings: Vec::new() };
+        let mut settings = match class.trim() {
+            AIVEN => Self::of_aiven(&mut keys)?,
+            KAFKA => Self::of_kafka(&mut keys)?,
+            other => {
+                return Err(format!(
+                    "remote.log.storage.manager.class.name={other} cannot be loaded: Vltava runs no Java. It has \
+                     {AIVEN} and {KAFKA} built in"
+                ));
+            }
+        };
+        read_cache(&mut keys, &mut settings.cache)?;
+        for key in std::mem::take(&mut keys.keys).into_keys() {
+            if !IDLE.iter().any(|end| key.ends_with(end)) {
+                keys.warn(&key, "is not known, and has no effect");
+            }
+        }
+        Ok(Self { warnings: keys.warnings, ..settings })
+    }
+
+    /// The keys that have no effect, each with the reason.
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
+    }
+
+    /// Aiven's format for a store in memory, with downloads of one chunk and uploads in parts of four.
+    pub fn for_tests(chunk_size: usize, is_compressed: bool) -> Self {
+        let place = Place::Directory { root: PathBuf::new(), must_exist: true };
+        let (chunk_bytes, part_bytes) = (chunk_size as u64, 4 * chunk_size);
+        let compression = if is_compressed { Compression::Always } else { Compression::Never };
+        let usual = Self::new(place, Layout::Aiven(String::new()));
+        let cache = Limits { read_ahead: 4 * chunk_bytes, ..Limits::USUAL };
+        Self { chunk_bytes, piece_bytes: chunk_bytes, part_bytes, compression, cache, ..usual }
+    }
+
+    const fn new(place: Place, layout: Layout) -> Self {
+        Self {
+            place,
+            layout,
+            patience: Patience::NODE,
+            chunk_bytes: 4 << 20,
+            piece_bytes: 4 << 20,
+            part_bytes: 25 << 20,
+            compression: Compression::Never,
+            key_pairs: None,
+            fields: [false; 3],
+            upload_rate: None,
+            deletes: true,
+            cache: Limits::USUAL,
+            warnings: Vec::new(),
+        }
+    }
+
+    fn of_kafka(keys: &mut Unread<'_>) -> Result<Self, String> {
+        let why = "is needed: copies in a temporary directory would be lost at the next start";
+        let dir = keys.text("dir").ok_or_else(|| keys.wrong("dir", why))?;
+        let root = PathBuf::from(dir).join("kafka-tiered-storage");
+        if keys.flag("delete.on.close")? == Some(true) {
+            keys.warn("delete.on.close", "has no effect: the copies stay when the node stops");
+        }
+        let deletes = keys.flag("delete.enable")?.unwrap_or(true);
+        Ok(Self {
+            deletes,
+            ..Self::new(Place::Directory { root, must_exist: false }, Layout::Kafka)
+        })
+    }
+
+    fn of_aiven(keys: &mut Unread<'_>) -> Result<Self, String> {
+        if keys.text("segment.format").is_some_and(|format| !format.eq_ignore_ascii_case("kafka")) {
+            return Err(
+                keys.wrong("segment.format", "must be kafka: Vltava writes no tables of Iceberg")
+            );
+        }
+        let layout = Layout::Aiven(keys.text("key.prefix").unwrap_or_default());
+        let mut settings = Self::new(read_place(keys)?, layout);
+        let chunk_bytes = keys.number("chunk.size", 1..=INT_MAX / 2)?;
+        let why = "is needed: 4194304 is a good value";
+        settings.chunk_bytes =
+            chunk_bytes.ok_or_else(|| keys.wrong("chunk.size", why))?.unsigned_abs();
+        let heuristic = "compression.heuristic.enabled";
+        settings.compression = match (keys.flag("compression.enabled")?, keys.flag(heuristic)?) {
+            (Some(true), Some(true)) => Compression::Heuristic,
+            (Some(true), _) => Compression::Always,
+            (_, Some(true)) => return Err(keys.wrong(heuristic, "needs compression.enabled=true")),
+            _ => Compression::Never,
+        };
+        settings.key_pairs = read_key_pairs(keys)?;
+        let is_plain = settings.compression == Compression::Never && settings.key_pairs.is_none();
+        if !is_plain && settings.chunk_bytes > CHUNK_BYTES_MAX {
+            let why = format!("must be at most {CHUNK_BYTES_MAX} with compression or encryption");
+            return Err(keys.wrong("chunk.size", &why));
+        }
+        let include = "custom.metadata.fields.include";
+        for name in keys.list(include) {
+            let why = format!("has {name}, which is none of {}", FIELDS.join(", "));
+            let tag = FIELDS.iter().position(|field| *field == name);
+            settings.fields[tag.ok_or_else(|| keys.wrong(include, &why))?] = true;
+        }
+        let rate = keys.number("upload.rate.limit.bytes.per.second", 1 << 20..=1_000_000_000)?;
+        settings.upload_rate = rate.map(i64::unsigned_abs);
+        if let Some(bytes) =
+            keys.number("storage.s3.multipart.upload.part.size", 5 << 20..=INT_MAX)?
+        {
+            settings.part_bytes = bytes as usize;
+        }
+        let patience = &mut settings.patience;
+        let time = |ms: i64| Duration::from_millis(ms.min(TIME_MAX_MS).unsigned_abs());
+        if let Some(ms) = keys.number("storage.s3.api.call.timeout", 1..=i64::MAX)? {
+            (patience.total, patience.attempt, patience.grows_with_size) =
+                (time(ms), time(ms), false);
+        }
+        if let Some(ms) = keys.number("storage.s3.api.call.attempt.timeout", 1..=i64::MAX)? {
+            if std::mem::take(&mut patience.grows_with_size) {
+                patience.total = patience.total.max(time(ms) * 3);
+            }
+            patience.attempt = time(ms);
+        }
+        Ok(settings)
+    }
+}
+
+fn read_place(keys: &mut Unread<'_>) -> Result<Place, String> {
+    let key = "storage.backend.class";
+    let why = match keys.needed(key)?.strip_prefix(BACKENDS) {
+        Some("s3.S3Storage") => return read_bucket(keys).map(Place::Bucket),
+        Some("filesystem.FileSystemStorage") => {
+            return Ok(Place::Directory {
+                root: keys.needed("storage.root")?.into(),
+                must_exist: true,
+            });
+        }
+        Some("gcs.GcsStorage") => format!(
+            "names Google's own interface, which Vltava does not speak. The same bucket works through its S3 \
+             interface: name {BACKENDS}s3.S3Storage, with storage.s3.endpoint.url=https://storage.googleapis.com, \
+             storage.s3.region=auto, and an HMAC key as storage.aws.access.key.id and storage.aws.secret.access.key"
+        ),
+        Some("azure.AzureBlobStorage") => format!(
+            "names Azure's interface, which Vltava does not speak. Put a gateway that speaks S3 before the \
+             container, or mount it and name {BACKENDS}filesystem.FileSystemStorage"
+        ),
+        _ => format!("must be {BACKENDS}s3.S3Storage or {BACKENDS}filesystem.FileSystemStorage"),
+    };
+    Err(keys.wrong(key, &why))
+}
+
+fn read_bucket(keys: &mut Unread<'_>) -> Result<s3::Settings, String> {
+    let (name, url, class) =
+        ("storage.s3.bucket.name", "storage.s3.endpoint.url", "storage.s3.storage.class");
+    let (place, endpoint, storage_class) = (keys.needed(name)?, keys.text(url), keys.text(class));
+    if place.contains('/') {
+        return Err(keys.wrong(name, "must be a name without a slash: key.prefix names a folder"));
+    }
+    if endpoint.as_ref().is_some_and(|endpoint| Url::parse(endpoint).is_none()) {
+        return Err(keys.wrong(url, "must be http(s)://HOST[:PORT], without a user or a password"));
+    }
+    match storage_class.as_deref() {
+        Some("GLACIER" | "DEEP_ARCHIVE") => {
+            keys.warn(class, "names a class whose objects no consumer can read");
+        }
+        Some(name) if !name.bytes().all(|byte| byte.is_ascii_uppercase() || byte == b'_') => {
+            return Err(keys.wrong(class, "must be a name such as STANDARD or STANDARD_IA"));
+        }
+        _ => {}
+    }
+    let check = "storage.aws.certificate.check.enabled";
+    if keys.flag(check)? == Some(false) {
+        keys.warn(
+            check,
+            "has no effect: certificates are checked. AWS_CA_BUNDLE names other authorities",
+        );
+    }
+    Ok(s3::Settings {
+        place,
+        region: Some(keys.needed("storage.s3.region")?),
+        endpoint,
+        is_virtual: Some(keys.flag("storage.s3.path.style.access.enabled")? != Some(true)),
+        keys: read_source(keys)?,
+        storage_class: storage_class.filter(|class| class != "STANDARD"),
+        is_old: keys.flag("storage.s3.legacy.md5.plugin.enabled")?.unwrap_or(false),
+    })
+}
+
+fn read_source(keys: &mut Unread<'_>) -> Result<Source, String> {
+    let (id, secret) = ("storage.aws.access.key.id", "storage.aws.secret.access.key");
+    let (file, class) = ("storage.aws.credentials.file", "storage.aws.credentials.provider.class");
+    let token = keys.text("storage.aws.session.token");
+    let fixed = match (keys.text(id), keys.text(secret)) {
+        (Some(id), Some(secret)) => Some(Keys { id, secret, token }),
+        (None, None) => None,
+        _ => return Err(keys.wrong(id, &format!("and {secret} must be set together"))),
+    };
+    let provider = match (fixed, keys.text(file), keys.text(class)) {
+        (Some(fixed), None, None) => return Ok(Source::Fixed(fixed)),
+        (None, Some(file), None) => return Ok(Source::File(file.into())),
+        (None, None, provider) => provider,
+        _ => return Err(keys.wrong(id, &format!("or {file} or {class} may be set, but only one"))),
+    };
+    Ok(Source::First(match provider.as_deref().map(|name| name.strip_prefix(PROVIDERS)) {
+        None | Some(Some("DefaultCredentialsProvider")) => {
+            &[Origin::Variables, Origin::WebIdentity, Origin::Profile]
+        }
+        Some(Some("EnvironmentVariableCredentialsProvider")) => &[Origin::Variables],
+        Some(Some("WebIdentityTokenFileCredentialsProvider")) => &[Origin::WebIdentity],
+        Some(Some("ProfileCredentialsProvider")) => &[Origin::Profile],
+        Some(_) => {
+            let why = "names a provider that Vltava does not have. It takes keys from the settings, the \
+                       environment, files and a web identity, and never asks for the role of a machine or container";
+            return Err(keys.wrong(class, why));
+        }
+    }))
+}
+
+fn read_key_pairs(keys: &mut Unread<'_>) -> Result<Option<KeyFiles>, String> {
+    if keys.flag("encryption.enabled")? != Some(true) {
+        keys.keys.retain(|key, _| !key.starts_with("encryption.key."));
+        return Ok(None);
+    }
+    let (active, mut pairs) = (keys.needed("encryption.key.pair.id")?, BTreeMap::new());
+    for id in keys.list("encryption.key.pairs") {
+        let mut file =
+            |half: &str| keys.needed(&format!("encryption.key.pairs.{id}.{half}.key.file"));
+        let files = [file("public")?.into(), file("private")?.into()];
+        pairs.insert(id, files);
+    }
+    if !pairs.contains_key(&active) || active.contains(':') {
+        let why = "must be one of encryption.key.pairs, without a colon";
+        return Err(keys.wrong("encryption.key.pair.id", why));
+    }
+    Ok(Some(KeyFiles { active, pairs }))
+}
+
+fn read_cache(keys: &mut Unread<'_>, limits: &mut Limits) -> Result<(), String> {
+    // The names of the plug-in's first releases.
+    for (old, new) in [
+        ("chunk.cache.", "fetch.chunk.cache."),
+        ("segment.manifest.cache.", "fetch.manifest.cache."),
+    ] {
+        for (key, value) in std::mem::take(&mut keys.keys) {
+            let key =
+                key.strip_prefix(old).map_or_else(|| key.clone(), |end| format!("{new}{end}"));
+            keys.keys.insert(key, value);
+        }
+    }
+    let (class, size) = ("fetch.chunk.cache.class", "fetch.chunk.cache.size");
+    limits.dir = keys.text("fetch.chunk.cache.path").map(PathBuf::from);
+    match keys.text(class).as_deref().map(|name| name.strip_prefix(CACHES)) {
+        None | Some(Some("DiskChunkCache" | "DiskBasedChunkCache")) => {
+            limits.disk = keys.limit(size, u64::MAX / 2)?.unwrap_or(limits.disk);
+        }
+        Some(Some("MemoryChunkCache" | "InMemoryChunkCache")) => {
+            (limits.memory, limits.disk) = (keys.limit(size, 1 << 30)?.unwrap_or(limits.memory), 0);
+        }
+        Some(_) => {
+            let why = format!("must be {CACHES}DiskChunkCache or {CACHES}MemoryChunkCache");
+            return Err(keys.wrong(class, &why));
+        }
+    }
+    let read_ahead = keys.number("fetch.chunk.cache.prefetch.max.size", 0..=INT_MAX)?;
+    limits.read_ahead = read_ahead.map_or(limits.read_ahead, i64::unsigned_abs);
+    let retention = keys.limit("fetch.chunk.cache.retention.ms", i64::MAX.unsigned_abs())?;
+    limits.retention_ms = retention.map_or(limits.retention_ms, |ms| ms as i64);
+    limits.indexes = keys.limit("fetch.indexes.cache.size", 1 << 30)?.unwrap_or(limits.indexes);
+    limits.manifests =
+        keys.limit("fetch.manifest.cache.size", 100_000)?.unwrap_or(limits.manifests);
+    keys.limit("fetch.manifest.cache.retention.ms", 0).map(drop)
+}

@@ -1,0 +1,69 @@
+//! Settings as people have them for the two plug-ins.
+
+use super::*;
+
+const IN_BUCKET: &str = "chunk.size=4194304 storage.s3.bucket.name=logs storage.s3.region=eu-west-1 \
+    storage.backend.class=io.aiven.kafka.tieredstorage.storage.s3.S3Storage";
+
+#[test]
+fn usual_settings_are_taken_and_never_show_a_secret() {
+    let more = "storage.aws.access.key.id=hush1 storage.aws.secret.access.key=hush2 storage.aws.session.token=hush3 \
+                fetch.chunk.cache.class=io.aiven.kafka.tieredstorage.fetch.cache.DiskChunkCache \
+                fetch.chunk.cache.path=/cache chunk.cache.size=-1 fetch.chunk.cache.retention.ms=-1 \
+                fetch.chunk.cache.thread.pool.size=4 key.prefix.mask=true compression.enabled=TRUE \
+                storage.s3.api.call.timeout=9223372036854775807 storage.aws.secret.acess.key=hush4";
+    let settings = parse(AIVEN, &format!("{IN_BUCKET} {more}")).expect("they are valid");
+    assert_eq!(
+        settings.warnings(),
+        ["rsm.config.storage.aws.secret.acess.key is not known, and has no effect"]
+    );
+    assert!(settings.cache.disk > 1 << 60 && settings.cache.dir == Some("/cache".into()));
+    assert!(!format!("{settings:?}").contains("hush"));
+    assert!(is_secret("storage.aws.session.token") && !is_secret("key.prefix"));
+}
+
+#[test]
+fn an_error_names_the_key_and_the_way_out() {
+    let backend = "storage.backend.class=io.aiven.kafka.tieredstorage.storage";
+    let provider = "storage.aws.credentials.provider.class=software.amazon.awssdk.auth.credentials";
+    for (more, expected) in [
+        ("chunk.size=", "rsm.config.chunk.size is needed"),
+        ("chunk.size=4M", "chunk.size must be a number from 1 to 1073741823, not 4M"),
+        ("chunk.size=1000000000 compression.enabled=true", "chunk.size must be at most"),
+        ("compression.heuristic.enabled=true", "needs compression.enabled=true"),
+        ("compression.enabled=yes", "must be true or false"),
+        ("segment.format=iceberg", "segment.format must be kafka"),
+        ("custom.metadata.fields.include=SIZE", "has SIZE, which is none of"),
+        ("storage.s3.region=", "storage.s3.region is needed"),
+        ("storage.s3.endpoint.url=http://me:hush@store", "without a user"),
+        ("storage.s3.multipart.upload.part.size=1000", "from 5242880"),
+        ("storage.aws.secret.access.key=hush", "must be set together"),
+        ("encryption.enabled=true encryption.key.pair.id=a", "must be one of encryption.key.pairs"),
+        ("fetch.chunk.cache.class=Mine", "DiskChunkCache or"),
+        (&format!("{backend}.gcs.GcsStorage"), "https://storage.googleapis.com"),
+        (&format!("{backend}.azure.AzureBlobStorage"), "Azure's interface"),
+        (
+            &format!("{provider}.InstanceProfileCredentialsProvider"),
+            "never asks for the role of a machine",
+        ),
+    ] {
+        let error = parse(AIVEN, &format!("{IN_BUCKET} {more}")).expect_err(more);
+        assert!(error.contains(expected) && !error.contains("hush"), "{error}");
+    }
+    assert!(parse(KAFKA, "").expect_err("no directory").starts_with("rsm.config.dir is needed"));
+    assert!(parse("com.example.Mine", "").expect_err("no such class").contains(AIVEN));
+}
+
+#[test]
+fn a_missing_directory_or_a_wrong_key_stops_the_start() {
+    let swapped = ENCRYPTED.replace("tests/private", "tests/public");
+    for (more, expected) in
+        [("", "/nowhere is no directory"), (&swapped, "the key pair k: the private key")]
+    {
+        let files = Arc::new(MemoryFiles::new());
+        let surroundings =
+            Surroundings { files, cache_dir: None, clock: Clock::System, store: None };
+        let error = Archive::open(&aiven(more), surroundings).expect_err(more);
+        assert!(error.contains(expected), "{error}");
+    }
+}

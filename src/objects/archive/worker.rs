@@ -1,0 +1,82 @@
+//! The thread for transfers, so that TLS and the copying of old records never hold a thread that serves clients.
+
+use std::sync::Arc;
+
+use tokio::runtime::{Builder, Handle};
+use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
+
+use super::Error;
+
+/// The most threads that it starts for files, checksums and compression.
+const HELPERS_MAX: usize = 32;
+
+/// Runs tasks. The thread ends with the last clone.
+#[derive(Clone)]
+pub(super) struct Worker(Option<(Handle, Arc<oneshot::Sender<()>>)>);
+
+/// Ends its task when it is dropped.
+struct Owned<T>(JoinHandle<T>);
+
+impl<T> Drop for Owned<T> {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+impl Worker {
+    /// One without a thread: tasks run on the runtime of their caller.
+    pub(super) const fn of_caller() -> Self {
+        Self(None)
+    }
+
+    pub(super) fn start() -> Result<Self, String> {
+        let failed = |error| format!("the thread for the store cannot be started: {error}");
+        let (alive, ended) = oneshot::channel();
+        let (started, handle) = std::sync::mpsc::channel();
+        let run = move || {
+            give_way();
+            let mut builder = Builder::new_current_thread();
+            builder.enable_all().thread_name("objects-aside").max_blocking_threads(HELPERS_MAX);
+            match builder.build() {
+                Ok(runtime) => {
+                    let _ = started.send(Ok(runtime.handle().clone()));
+                    let _ = runtime.block_on(ended);
+                }
+                Err(error) => drop(started.send(Err(error))),
+            }
+        };
+        std::thread::Builder::new().name("objects".to_owned()).spawn(run).map_err(failed)?;
+        let handle = handle.recv().unwrap_or_else(|error| Err(std::io::Error::other(error)));
+        Ok(Self(Some((handle.map_err(failed)?, Arc::new(alive)))))
+    }
+
+    /// Starts a task that goes on by itself.
+    pub(super) fn spawn<T: Send + 'static>(
+        &self,
+        task: impl Future<Output = T> + Send + 'static,
+    ) -> JoinHandle<T> {
+        match &self.0 {
+            Some((handle, _)) => handle.spawn(task),
+            None => tokio::spawn(task),
+        }
+    }
+
+    /// The outcome of a task, which ends early if this future is dropped.
+    pub(super) async fn run<T: Send + 'static>(
+        &self,
+        task: impl Future<Output = Result<T, Error>> + Send + 'static,
+    ) -> Result<T, Error> {
+        let mut task = Owned(self.spawn(task));
+        let ended = (&mut task.0).await;
+        ended
+            .unwrap_or_else(|error| Err(Error::Unavailable(format!("the task has ended: {error}"))))
+    }
+}
+
+/// Lets the threads that serve clients come first when cores are short. On Linux this concerns only the calling thread,
+/// and those that it starts.
+fn give_way() {
+    #[cfg(target_os = "linux")]
+    let _ = rustix::process::nice(5);
+}

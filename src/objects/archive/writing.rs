@@ -1,0 +1,194 @@
+//! Writes a copy: the log, the indexes, and last the object that makes it count.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use super::chunks::{CHUNKS_MAX, pack};
+use super::layout::{INDEXES, LOG, Layout, MANIFEST, ending_of};
+use super::manifest::{self, INDEX_BYTES_MAX, Written};
+use super::sealing::DataKey;
+use super::settings::Compression;
+use super::{Archive, Copied, Error, IndexKind, NewCopy, Shared};
+use crate::log::files::{File, read_exact_at};
+use crate::object_store::{Upload, aside};
+use crate::wire::compression::Codec;
+use crate::wire::records::BatchHeader;
+
+/// The time for removing the objects of a copy that has failed. The store is probably away.
+const TIDYING_MAX: Duration = Duration::from_secs(5);
+
+/// The changes to the bytes of a copy.
+#[derive(Clone, Default)]
+struct Packing {
+    compresses: bool,
+    key: Option<Arc<DataKey>>,
+}
+
+impl NewCopy {
+    /// In the order of [`IndexKind`].
+    fn indexes(&self) -> [Option<&Bytes>; 5] {
+        let (offsets, times) = (Some(&self.offset_index), Some(&self.time_index));
+        let (producers, epochs) = (Some(&self.producers), Some(&self.leader_epoch_checkpoint));
+        [offsets, times, producers, epochs, self.transactions.as_ref()]
+    }
+}
+
+impl Archive {
+    /// Copies a segment. Each request has a deadline. After a failure it tries to remove what it has written; if the
+    /// future is dropped, whole objects may stay.
+    pub async fn copy(&self, copy: NewCopy) -> Result<Copied, Error> {
+        let shared = self.0.clone();
+        let task = async move {
+            let layout = &shared.settings.layout;
+            let stem = layout.stem(&copy.key)?;
+            match shared.write(&copy, &stem).await {
+                Ok(stored_bytes) => {
+                    let fields = shared.settings.fields;
+                    let custom_metadata = layout.custom_metadata(&copy.key, stored_bytes, fields);
+                    Ok(Copied { custom_metadata, stored_bytes })
+                }
+                Err(error) => {
+                    let keys = layout.endings().iter().map(|ending| format!("{stem}{ending}"));
+                    let _ = timeout(TIDYING_MAX, shared.store.delete(keys.collect())).await;
+                    Err(error.about(&layout.name(&copy.key)))
+                }
+            }
+        };
+        self.0.worker.run(task).await
+    }
+}
+
+impl Shared {
+    /// Returns the size of all objects.
+    async fn write(self: &Arc<Self>, copy: &NewCopy, stem: &str) -> Result<u64, Error> {
+        // Nothing is written that could not be read again.
+        let is_large = |index: &Bytes| index.len() >= INDEX_BYTES_MAX - 64;
+        if i32::try_from(copy.size).is_err() || copy.indexes().into_iter().flatten().any(is_large) {
+            return Err(Error::Refused(
+                "the segment or one of its indexes is too large".to_owned(),
+            ));
+        }
+        match self.settings.layout {
+            Layout::Aiven(_) => self.write_objects(copy, stem).await,
+            Layout::Kafka => {
+                let mut stored = 0;
+                for (kind, index) in IndexKind::ALL.into_iter().zip(copy.indexes()) {
+                    if let Some(index) = index {
+                        stored +=
+                            self.put(format!("{stem}{}", ending_of(kind)), index.clone()).await?;
+                    }
+                }
+                Ok(stored + self.write_log(copy, stem, &Packing::default()).await?.0)
+            }
+        }
+    }
+
+    async fn write_objects(self: &Arc<Self>, copy: &NewCopy, stem: &str) -> Result<u64, Error> {
+        let (shared, log, chunk_bytes) =
+            (self.clone(), copy.log.clone(), self.settings.chunk_bytes);
+        let indexes = copy.indexes().map(Option::<&Bytes>::cloned);
+        let may_compress = copy.size.div_ceil(chunk_bytes) <= CHUNKS_MAX;
+        let prepared = aside(move || {
+            let (key, wrapped) = shared.keys.as_ref().map(|keys| keys.new_key()).unzip();
+            let seal = |index: Bytes| match &key {
+                Some(key) if !index.is_empty() => key.seal(&index).into(),
+                _ => index,
+            };
+            let indexes = indexes.map(|index| index.map(seal));
+            let compresses = may_compress && is_to_compress(shared.settings.compression, &*log);
+            Ok((Packing { compresses, key: key.map(Arc::new) }, wrapped, indexes))
+        });
+        let (packing, key, indexes) = prepared.await?;
+        let (mut stored, sizes) = self.write_log(copy, stem, &packing).await?;
+        let joined = indexes.iter().flatten().cloned().collect::<Vec<_>>().concat();
+        stored += self.put(format!("{stem}{INDEXES}"), joined.into()).await?;
+        let indexes = indexes.map(|index| index.map(|index| index.len()));
+        let written =
+            Written { chunk_bytes, sizes: packing.compresses.then_some(sizes), indexes, key };
+        let manifest = manifest::encode(copy, &written);
+        Ok(stored + self.put(format!("{stem}{MANIFEST}"), manifest.into()).await?)
+    }
+
+    /// Returns the size of the object, and those of its chunks if they are compressed.
+    async fn write_log(
+        &self,
+        copy: &NewCopy,
+        stem: &str,
+        packing: &Packing,
+    ) -> Result<(u64, Vec<u32>), Error> {
+        let (chunk_bytes, mut step) = (self.settings.chunk_bytes, self.settings.piece_bytes);
+        if packing.compresses || packing.key.is_some() {
+            step = chunk_bytes * (step / chunk_bytes).max(1);
+        }
+        let mut upload =
+            Upload::new(&self.store, &format!("{stem}{LOG}"), self.settings.part_bytes);
+        let mut sizes = Vec::new();
+        for start in (0..copy.size).step_by(step as usize) {
+            let (log, packing) = (copy.log.clone(), packing.clone());
+            let range = start..copy.size.min(start + step);
+            let (bytes, more) = aside(move || packing.read(&*log, range, chunk_bytes)).await?;
+            sizes.extend(more);
+            self.pace(bytes.len()).await;
+            upload.write(&bytes).await?;
+        }
+        Ok((upload.finish().await?, sizes))
+    }
+
+    async fn put(&self, key: String, bytes: Bytes) -> Result<u64, Error> {
+        let size = bytes.len();
+        self.pace(size).await;
+        self.store.put(&key, bytes).await.map(|()| size as u64)
+    }
+
+    /// Waits until the limit of the rate allows `bytes` more.
+    async fn pace(&self, bytes: usize) {
+        let Some(rate) = self.settings.upload_rate else { return };
+        let turn = {
+            let (mut free_at, now) = (self.uploads_free_at.lock(), Instant::now());
+            let turn = free_at.map_or(now, |free_at| free_at.max(now));
+            *free_at = Some(turn + Duration::from_secs_f64(bytes as f64 / rate as f64));
+            turn
+        };
+        sleep_until(turn).await;
+    }
+}
+
+impl Packing {
+    /// A range of the log as it is stored, with the sizes of its chunks if they are compressed.
+    fn read(
+        &self,
+        log: &dyn File,
+        range: Range<u64>,
+        chunk_bytes: u64,
+    ) -> Result<(Vec<u8>, Vec<u32>), Error> {
+        let mut plain = vec![0; (range.end - range.start) as usize];
+        read_exact_at(log, &mut plain, range.start).map_err(|error| {
+            Error::Damaged(format!("the local segment cannot be read: {error}"))
+        })?;
+        if !self.compresses && self.key.is_none() {
+            return Ok((plain, Vec::new()));
+        }
+        let (mut stored, mut sizes) = (Vec::new(), Vec::new());
+        for chunk in plain.chunks(chunk_bytes as usize) {
+            let packed = pack(chunk, self.compresses, self.key.as_deref());
+            sizes.extend(self.compresses.then_some(packed.len() as u32));
+            stored.extend_from_slice(&packed);
+        }
+        Ok((stored, sizes))
+    }
+}
+
+/// As in the plug-in, the heuristic leaves a segment alone whose first batch cannot be read.
+fn is_to_compress(compression: Compression, log: &dyn File) -> bool {
+    if compression != Compression::Heuristic {
+        return compression == Compression::Always;
+    }
+    let mut front = [0; BatchHeader::SIZE];
+    let header =
+        read_exact_at(log, &mut front, 0).ok().and_then(|()| BatchHeader::parse(&front).ok()?);
+    header.is_some_and(|header| matches!(header.codec(), Ok(Codec::None)))
+}

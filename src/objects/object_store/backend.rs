@@ -1,0 +1,111 @@
+//! The requests that each kind of store answers. A backend makes one attempt, and `retry` repeats it.
+
+use std::ops::Range;
+use std::pin::Pin;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::Error;
+use crate::types::Millis;
+
+/// One attempt at a request.
+pub(super) type Attempt<'a, T> = Pin<Box<dyn Future<Output = Result<T, Failure>> + Send + 'a>>;
+
+/// The end of an attempt that has failed. Only [`Error::Unavailable`] is tried again.
+pub(super) struct Failure {
+    pub(super) error: Error,
+    /// The pause that the store asks for.
+    pub(super) pause: Option<Duration>,
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        Self { error, pause: None }
+    }
+}
+
+/// The answer to a read.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Found {
+    /// The bytes. Those of a range are fewer than asked for at the end of the object.
+    Object(Bytes),
+    /// There is no such object.
+    Missing,
+    /// This user may not read the object, or it is missing: S3 does not tell that to users who may not list the bucket.
+    Denied(String),
+    /// The store has moved the object to where it cannot be read at once.
+    Archived(String),
+}
+
+/// An object in a list.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Object {
+    pub(crate) key: String,
+    pub(crate) size: u64,
+    pub(crate) modified: Millis,
+}
+
+/// A part of the content of a folder, which is a prefix of keys up to a slash.
+#[derive(Debug, Default)]
+pub(crate) struct Page {
+    pub(crate) objects: Vec<Object>,
+    /// Whole prefixes, each with a slash at its end.
+    pub(crate) folders: Vec<String>,
+    /// The mark at which the next page begins.
+    pub(super) next: Option<String>,
+}
+
+/// An upload in parts that has begun.
+#[derive(Clone, Debug)]
+pub(super) struct Begun {
+    pub(super) key: String,
+    pub(super) id: String,
+    /// The store's name for each part that it has taken.
+    pub(super) tags: Vec<String>,
+    /// The bytes of these parts.
+    pub(super) size: u64,
+}
+
+/// A kind of store.
+pub(super) trait Backend: Send + Sync {
+    /// Writes an object. With `is_new` it fails if there is one.
+    fn put<'a>(&'a self, key: &'a str, body: Bytes, is_new: bool) -> Attempt<'a, ()>;
+
+    /// Reads an object, or a range that is not empty, of at most `bytes_max`.
+    fn get<'a>(
+        &'a self,
+        key: &'a str,
+        range: Option<Range<u64>>,
+        bytes_max: usize,
+    ) -> Attempt<'a, Found>;
+
+    fn size<'a>(&'a self, key: &'a str) -> Attempt<'a, u64>;
+
+    /// The objects and folders whose keys begin with `prefix` and have no further slash.
+    fn list<'a>(&'a self, prefix: &'a str, from: Option<&'a str>) -> Attempt<'a, Page>;
+
+    /// Deletes objects, and returns those that are left. A missing one counts as deleted.
+    fn delete<'a>(&'a self, keys: &'a [String]) -> Attempt<'a, Vec<(String, Error)>>;
+
+    /// Begins an upload in parts, and returns its id.
+    fn begin<'a>(&'a self, key: &'a str) -> Attempt<'a, String>;
+
+    /// Writes the next part, and returns its tag.
+    fn part<'a>(&'a self, upload: &'a Begun, body: Bytes) -> Attempt<'a, String>;
+
+    /// Makes the object of the parts. [`Error::NotFound`] if the upload has ended.
+    fn complete<'a>(&'a self, upload: &'a Begun) -> Attempt<'a, ()>;
+
+    fn abort<'a>(&'a self, upload: &'a Begun) -> Attempt<'a, ()>;
+
+    /// The most keys that [`delete`](Self::delete) takes.
+    fn deletions_max(&self) -> usize {
+        1_000
+    }
+
+    /// Whether the store has ever answered. If not, its address may be wrong.
+    fn has_answered(&self) -> bool {
+        true
+    }
+}

@@ -1,0 +1,231 @@
+//! A store in a directory: each object is a file, and each slash in a key a folder.
+//!
+//! A file is written as `KEY.ID.part`, synced and then renamed. Such a file that a crash has left goes with its key.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::ops::Range;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::backend::{Attempt, Backend, Begun, Found, Object, Page};
+use super::{Error, aside};
+use crate::types::Uuid;
+
+const UNFINISHED: &str = ".part";
+
+pub(super) struct Directory {
+    root: Arc<Path>,
+}
+
+impl Directory {
+    pub(super) fn new(root: PathBuf) -> Self {
+        Self { root: root.into() }
+    }
+
+    /// Runs `work` with the path of a key, on a thread that may wait.
+    fn attempt<T: Send + 'static>(
+        &self,
+        key: &str,
+        work: impl FnOnce(&Path) -> Result<T, Error> + Send + 'static,
+    ) -> Attempt<'static, T> {
+        let path = path_of(&self.root, key);
+        Box::pin(async move { Ok(aside(move || work(&path?)).await?) })
+    }
+}
+
+/// Keys may come from stored records, and must not lead out of the directory.
+fn path_of(root: &Path, key: &str) -> Result<PathBuf, Error> {
+    match key.starts_with('/') || key.split('/').any(|part| part == "..") {
+        true => Err(Error::Refused("the key leads out of the store's directory".to_owned())),
+        false => Ok(root.join(key)),
+    }
+}
+
+fn failed(error: io::Error) -> Error {
+    match error.kind() {
+        ErrorKind::NotFound => Error::missing(),
+        ErrorKind::TimedOut | ErrorKind::StaleNetworkFileHandle => {
+            Error::Unavailable(error.to_string())
+        }
+        _ => Error::Refused(error.to_string()),
+    }
+}
+
+fn unfinished(path: &Path, id: &str) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(format!(".{id}{UNFINISHED}"));
+    name.into()
+}
+
+fn folder_of(path: &Path) -> &Path {
+    path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+/// Makes a folder and those above it, with names that outlast a power failure.
+fn make_folder(folder: &Path) -> io::Result<()> {
+    if folder.is_dir() || folder == Path::new(".") {
+        return Ok(());
+    }
+    make_folder(folder_of(folder))?;
+    fs::create_dir_all(folder)?;
+    match File::open(folder_of(folder)) {
+        // A user may write to a folder without reading it.
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => Ok(()),
+        above => above?.sync_all(),
+    }
+}
+
+/// Makes the unfinished file of a path, and returns its id.
+fn begin(path: &Path) -> Result<String, Error> {
+    let id = Uuid::random().to_string();
+    let create = || make_folder(folder_of(path)).and_then(|()| File::create(unfinished(path, &id)));
+    // A deletion may have removed the folder while it was empty.
+    create().or_else(|_| create()).map_err(failed)?;
+    Ok(id)
+}
+
+fn write(path: &Path, id: &str, bytes: &[u8], position: u64) -> Result<(), Error> {
+    let file = File::options().write(true).open(unfinished(path, id)).map_err(failed)?;
+    file.write_all_at(bytes, position).and_then(|()| file.sync_all()).map_err(failed)
+}
+
+fn finish(path: &Path, id: &str, is_new: bool) -> Result<(), Error> {
+    let from = unfinished(path, id);
+    let moved = match is_new {
+        true => fs::hard_link(&from, path).and_then(|()| fs::remove_file(&from)),
+        false => fs::rename(&from, path),
+    };
+    match moved.and_then(|()| File::open(folder_of(path))?.sync_all()) {
+        Err(error) if error.kind() == ErrorKind::AlreadyExists => Err(Error::exists()),
+        outcome => outcome.map_err(failed),
+    }
+}
+
+fn read(path: &Path, range: Range<u64>, bytes_max: usize) -> Result<Found, Error> {
+    let file = match File::open(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Found::Missing),
+        opened => opened.map_err(failed)?,
+    };
+    let len = file.metadata().map_err(failed)?.len().min(range.end).saturating_sub(range.start);
+    if len > bytes_max as u64 {
+        return Err(Error::too_large(bytes_max));
+    }
+    let mut bytes = vec![0; len as usize];
+    file.read_exact_at(&mut bytes, range.start).map_err(failed)?;
+    Ok(Found::Object(bytes.into()))
+}
+
+/// The entries of `path`, which is the folder `folder` of keys, whose names begin with `start`.
+fn list(path: &Path, folder: &str, start: &str) -> io::Result<Page> {
+    let mut page = Page::default();
+    let entries = match fs::read_dir(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(page),
+        entries => entries?,
+    };
+    for entry in entries {
+        let entry = entry?;
+        let name = entry.file_name().into_string().ok().filter(|name| name.starts_with(start));
+        let Some(name) = name else { continue };
+        let found = match fs::metadata(entry.path()) {
+            Err(error) if error.kind() == ErrorKind::NotFound => continue,
+            found => found?,
+        };
+        let (key, modified) = (format!("{folder}{name}"), found.mtime().saturating_mul(1_000));
+        match found.is_dir() {
+            true => page.folders.push(key + "/"),
+            false => page.objects.push(Object { key, size: found.len(), modified }),
+        }
+    }
+    Ok(page)
+}
+
+fn delete(root: &Path, keys: Vec<String>) -> Vec<(String, Error)> {
+    let (mut left, mut gone) = (Vec::new(), BTreeSet::new());
+    for key in keys {
+        let removed = path_of(root, &key).and_then(|path| match fs::remove_file(&path) {
+            Err(error) if error.kind() != ErrorKind::NotFound => Err(failed(error)),
+            _ => Ok(path),
+        });
+        match removed {
+            Ok(path) => drop(gone.insert(path)),
+            Err(error) => left.push((key, error)),
+        }
+    }
+    // The objects are gone, so errors from here on cost only room.
+    for folder in gone.iter().map(|path| folder_of(path)).collect::<BTreeSet<_>>() {
+        for path in fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path()) {
+            let is_unfinished = path.to_string_lossy().ends_with(UNFINISHED);
+            if is_unfinished && gone.contains(&path.with_extension("").with_extension("")) {
+                let _ = fs::remove_file(path);
+            }
+        }
+        let inside = folder.ancestors().take_while(|folder| *folder != root);
+        let _ = inside.filter(|folder| folder.starts_with(root)).try_for_each(fs::remove_dir);
+    }
+    left
+}
+
+impl Backend for Directory {
+    fn put<'a>(&'a self, key: &'a str, body: Bytes, is_new: bool) -> Attempt<'a, ()> {
+        self.attempt(key, move |path| {
+            let id = begin(path)?;
+            let written = write(path, &id, &body, 0).and_then(|()| finish(path, &id, is_new));
+            if written.is_err() {
+                let _ = fs::remove_file(unfinished(path, &id));
+            }
+            written
+        })
+    }
+
+    fn get<'a>(
+        &'a self,
+        key: &'a str,
+        range: Option<Range<u64>>,
+        bytes_max: usize,
+    ) -> Attempt<'a, Found> {
+        self.attempt(key, move |path| read(path, range.unwrap_or(0..u64::MAX), bytes_max))
+    }
+
+    fn size<'a>(&'a self, key: &'a str) -> Attempt<'a, u64> {
+        self.attempt(key, |path| Ok(fs::metadata(path).map_err(failed)?.len()))
+    }
+
+    fn list<'a>(&'a self, prefix: &'a str, _: Option<&'a str>) -> Attempt<'a, Page> {
+        let (folder, start) = prefix.split_at(prefix.rfind('/').map_or(0, |at| at + 1));
+        let names = (folder.to_owned(), start.to_owned());
+        self.attempt(folder, move |path| list(path, &names.0, &names.1).map_err(failed))
+    }
+
+    fn delete<'a>(&'a self, keys: &'a [String]) -> Attempt<'a, Vec<(String, Error)>> {
+        let (root, keys) = (self.root.clone(), keys.to_vec());
+        self.attempt("", move |_| Ok(delete(&root, keys)))
+    }
+
+    fn begin<'a>(&'a self, key: &'a str) -> Attempt<'a, String> {
+        self.attempt(key, begin)
+    }
+
+    fn part<'a>(&'a self, upload: &'a Begun, body: Bytes) -> Attempt<'a, String> {
+        let (id, position) = (upload.id.clone(), upload.size);
+        self.attempt(&upload.key, move |path| {
+            write(path, &id, &body, position).map(|()| String::new())
+        })
+    }
+
+    fn complete<'a>(&'a self, upload: &'a Begun) -> Attempt<'a, ()> {
+        let id = upload.id.clone();
+        self.attempt(&upload.key, move |path| finish(path, &id, false))
+    }
+
+    fn abort<'a>(&'a self, upload: &'a Begun) -> Attempt<'a, ()> {
+        let id = upload.id.clone();
+        self.attempt(&upload.key, move |path| {
+            fs::remove_file(unfinished(path, &id)).map_err(failed)
+        })
+    }
+}

@@ -1,0 +1,92 @@
+//! Objects by their keys, for backups and for tiered storage.
+//!
+//! Read `backend` (one attempt at a request), then `retry` (all attempts), `store` and `upload`. The backends are `s3`,
+//! `directory`, and `memory`, which has faults on demand.
+//!
+//! Invariants:
+//! * An object is there as a whole, or not at all.
+//! * Each request ends by a deadline, and is harmless to repeat: its answer may be lost.
+//! * An answer costs no more memory than the caller has allowed.
+//! * No error, log line or `Debug` text has a secret. Errors do not name the key either: the caller adds it.
+
+mod backend;
+mod directory;
+mod memory;
+mod retry;
+pub(crate) mod s3;
+mod store;
+#[cfg(test)]
+mod tests;
+mod upload;
+
+use std::fmt;
+
+pub use backend::Found;
+pub use memory::{Faults, Memory};
+pub use retry::Patience;
+pub use s3::Variables;
+pub use store::Store;
+pub(crate) use upload::Upload;
+
+use crate::blocking::spawn_blocking;
+
+/// The reason why a request has failed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Error {
+    /// There is no such object.
+    NotFound(String),
+    /// A conditional write has met another object.
+    Exists(String),
+    /// The store is busy or away. The same request may succeed later.
+    Unavailable(String),
+    /// Keys, permissions or settings are wrong: an operator must act.
+    Refused(String),
+    /// The object is not what it should be.
+    Damaged(String),
+}
+
+impl Error {
+    /// The same error with the name of its object in front.
+    pub(crate) fn about(mut self, name: &str) -> Self {
+        let (Self::NotFound(why)
+        | Self::Exists(why)
+        | Self::Unavailable(why)
+        | Self::Refused(why)
+        | Self::Damaged(why)) = &mut self;
+        *why = format!("{name}: {why}");
+        self
+    }
+
+    fn missing() -> Self {
+        Self::NotFound("there is no such object".to_owned())
+    }
+
+    fn exists() -> Self {
+        Self::Exists("there is such an object already".to_owned())
+    }
+
+    fn too_large(bytes_max: usize) -> Self {
+        Self::Damaged(format!("it has more than {bytes_max} bytes"))
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (Self::NotFound(why)
+        | Self::Exists(why)
+        | Self::Unavailable(why)
+        | Self::Refused(why)
+        | Self::Damaged(why)) = self;
+        f.write_str(why)
+    }
+}
+
+impl std::error::Error for Error {}
+
+/// Runs work that waits for a disk, or computes for long, on another thread.
+pub(crate) async fn aside<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Error> + Send + 'static,
+) -> Result<T, Error> {
+    let ended = spawn_blocking(work).await;
+    ended.unwrap_or_else(|error| Err(Error::Unavailable(format!("the work has ended: {error}"))))
+}

@@ -1,0 +1,95 @@
+//! The variables and the files in `~/.aws` that other tools of S3 read.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::sync::Arc;
+
+use crate::encoding;
+
+/// Looks up a variable of the environment.
+pub type Variables = Arc<dyn Fn(&str) -> Option<String> + Send + Sync>;
+
+type Profile = BTreeMap<String, String>;
+
+/// The variables, and the chosen profile as it was when it was read.
+pub(super) struct Account {
+    variables: Variables,
+    profile: Profile,
+}
+
+impl Account {
+    /// `has_keys` says that the settings have keys of their own.
+    pub(super) fn read(variables: &Variables, has_keys: bool) -> Result<Self, String> {
+        let mut account = Self { variables: variables.clone(), profile: Profile::new() };
+        let has_keys = has_keys || account.variable("AWS_ACCESS_KEY_ID").is_some();
+        // The default profile may be for another store than those keys.
+        if !has_keys || account.variable("AWS_PROFILE").is_some() {
+            account.profile = profile(&account.profile_name(), &|name| account.variable(name))?;
+        }
+        Ok(account)
+    }
+
+    pub(super) fn profile_name(&self) -> String {
+        self.variable("AWS_PROFILE").unwrap_or_else(|| "default".to_owned())
+    }
+
+    pub(super) fn variable(&self, name: &str) -> Option<String> {
+        (self.variables)(name).filter(|value| !value.is_empty())
+    }
+
+    /// The first of these variables that is set, or else the profile's `key`.
+    pub(super) fn setting(&self, names: &[&str], key: &str) -> Option<String> {
+        names.iter().find_map(|name| self.variable(name)).or_else(|| self.profile.get(key).cloned())
+    }
+}
+
+/// The address of one of Amazon's services.
+pub(super) fn amazon(service: &str, region: &str) -> String {
+    let domain = if region.starts_with("cn-") { "amazonaws.com.cn" } else { "amazonaws.com" };
+    format!("https://{service}.{region}.{domain}")
+}
+
+/// The settings of a profile in both files. Those among the credentials win.
+fn profile(name: &str, variable: &dyn Fn(&str) -> Option<String>) -> Result<Profile, String> {
+    let mut profile = Profile::new();
+    for (named, file) in
+        [("AWS_CONFIG_FILE", "config"), ("AWS_SHARED_CREDENTIALS_FILE", "credentials")]
+    {
+        let path = variable(named).or_else(|| Some(format!("{}/.aws/{file}", variable("HOME")?)));
+        let Some(path) = path else { continue };
+        match std::fs::read(&path).map(|bytes| encoding::decode(&bytes)) {
+            Ok(Some(text)) => add_section(&mut profile, &text, name),
+            Ok(None) => return Err(format!("{path} is neither UTF-8 nor UTF-16")),
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            Err(error) => return Err(format!("{path} cannot be read: {error}")),
+        }
+    }
+    Ok(profile)
+}
+
+/// Adds the lines of `[NAME]` or `[profile NAME]`. An indented line below `s3 =` gets the key `s3.KEY`.
+fn add_section(profile: &mut Profile, text: &str, name: &str) {
+    let (mut is_inside, mut group) = (false, None);
+    for line in text.lines() {
+        let bare = line.trim();
+        if let Some((section, _)) = bare.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+            is_inside = section.strip_prefix("profile ").unwrap_or(section).trim() == name;
+            group = None;
+        } else if is_inside
+            && !bare.starts_with(['#', ';'])
+            && let Some((key, value)) = bare.split_once('=')
+        {
+            let (key, value) = (key.trim().to_ascii_lowercase(), value.trim().to_owned());
+            match &group {
+                Some(group) if line.starts_with([' ', '\t']) => {
+                    profile.insert(format!("{group}.{key}"), value);
+                }
+                _ if value.is_empty() => group = Some(key),
+                _ => {
+                    group = None;
+                    profile.insert(key, value);
+                }
+            }
+        }
+    }
+}

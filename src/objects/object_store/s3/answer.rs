@@ -1,0 +1,145 @@
+//! The meaning of a store's answers, whose errors are XML. Pure.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use super::xml;
+use crate::http::Response;
+use crate::object_store::Error;
+use crate::object_store::backend::{Object, Page};
+
+/// The codes of errors after which the same request may succeed.
+const BUSY: [&str; 6] = [
+    "SlowDown",
+    "RequestTimeout",
+    "OperationAborted",
+    "ConditionalRequestConflict",
+    "InternalError",
+    "ServiceUnavailable",
+];
+/// The most letters of a store's own words in an error.
+const LETTERS_MAX: usize = 600;
+
+/// The text of an element in an error.
+fn part(answer: &Response, name: &str) -> Option<String> {
+    xml::text(&String::from_utf8_lossy(&answer.body), name)
+}
+
+/// Whether the answer is an error with one of these codes.
+pub(super) fn has_code(answer: &Response, codes: &[&str]) -> bool {
+    answer.status >= 300 && part(answer, "Code").is_some_and(|code| codes.contains(&&*code))
+}
+
+/// Whether the store says that it has no such file.
+pub(super) fn is_missing(answer: &Response) -> bool {
+    answer.status == 404 && !has_code(answer, &["NoSuchBucket"])
+}
+
+/// Whether the file may be missing: S3 does not tell that to users who may not list the bucket. An error about the key
+/// of an encrypted file shows that the file is there.
+pub(super) fn may_be_missing(answer: &Response) -> bool {
+    has_code(answer, &["AccessDenied"])
+        && !part(answer, "Message").is_some_and(|why| why.to_ascii_lowercase().contains("kms"))
+}
+
+/// Whether the same request may succeed later.
+pub(super) fn is_busy(answer: &Response) -> bool {
+    matches!(answer.status, 408 | 429 | 500 | 502..=504 | 509 | 520..) || has_code(answer, &BUSY)
+}
+
+/// The region of the bucket, if the answer is an error that names it.
+pub(super) fn region(answer: &Response) -> Option<String> {
+    if !matches!(answer.status, 301 | 307 | 400) {
+        return None;
+    }
+    let named = answer.header("x-amz-bucket-region").map(str::to_owned);
+    // It becomes a part of a host's name.
+    let is_name = |name: &String| {
+        !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
+    };
+    named.or_else(|| part(answer, "Region")).filter(is_name)
+}
+
+/// The error as a text, without `secrets`: a store may quote the request.
+pub(super) fn refusal(answer: &Response, secrets: &[&str]) -> String {
+    let why: Vec<_> = ["Code", "Message"].iter().filter_map(|name| part(answer, name)).collect();
+    let comma = if why.is_empty() { "" } else { ", " };
+    let place = part(answer, "Endpoint").or_else(|| Some(answer.header("location")?.to_owned()));
+    let place = place.map(|place| format!(" (it points to {place})")).unwrap_or_default();
+    let text = format!("the store answers {}{comma}{}{place}", answer.status, why.join(": "));
+    // A short one is a test's, and would match ordinary words.
+    let secrets = secrets.iter().filter(|secret| secret.len() >= 8);
+    one_line(&secrets.fold(text, |text, secret| text.replace(secret, "[hidden]")))
+}
+
+fn one_line(text: &str) -> String {
+    text.chars().map(|one| if one.is_control() { ' ' } else { one }).take(LETTERS_MAX).collect()
+}
+
+/// The error for an answer without a part that it must have.
+pub(super) fn lacks(part: &str) -> Error {
+    Error::Refused(format!("the answer lacks {part}: is this a store that speaks S3?"))
+}
+
+/// The bytes of `range` in the answer to a GET. A store may ignore the range, and send the whole object.
+pub(super) fn content(
+    answer: Response,
+    range: Option<Range<u64>>,
+    bytes_max: usize,
+) -> Result<Bytes, Error> {
+    let Range { start, end } = range.unwrap_or(0..u64::MAX);
+    let is_part = answer.status == 206;
+    let sent = answer.header("content-range").filter(|_| is_part);
+    if sent.is_some_and(|sent| !sent.starts_with(&format!("bytes {start}-"))) {
+        return Err(Error::Damaged("the store has sent another range of it".to_owned()));
+    }
+    let body = Bytes::from(answer.body);
+    let within = |position: u64| position.min(body.len() as u64) as usize;
+    let bytes = if is_part { body } else { body.slice(within(start)..within(end)) };
+    if bytes.len() > bytes_max { Err(Error::too_large(bytes_max)) } else { Ok(bytes) }
+}
+
+/// A page of a list, with `base` taken off the front of each key.
+pub(super) fn page(text: &str, base: &str) -> Result<Page, Error> {
+    if !text.contains("<ListBucket") {
+        return Err(lacks("the list"));
+    }
+    let key =
+        |entry: &str, name: &str| Some(xml::text(entry, name)?.strip_prefix(base)?.to_owned());
+    let object = |entry: &str| {
+        let (size, modified) = (xml::text(entry, "Size")?, xml::time(entry, "LastModified")?);
+        Some(Object { key: key(entry, "Key")?, size: size.parse().ok()?, modified })
+    };
+    let objects: Option<_> = xml::elements(text, "Contents").map(object).collect();
+    let folders = xml::elements(text, "CommonPrefixes")
+        .flat_map(|entry| entry.split_inclusive("</Prefix>"))
+        .filter_map(|entry| key(entry, "Prefix"));
+    let next = match xml::text(text, "IsTruncated").as_deref() {
+        Some("true") => {
+            Some(xml::text(text, "NextContinuationToken").ok_or_else(|| lacks("the next page"))?)
+        }
+        _ => None,
+    };
+    let objects = objects.ok_or_else(|| lacks("the key, size or time of an object"))?;
+    Ok(Page { objects, folders: folders.collect(), next })
+}
+
+/// The objects that a deletion has left, by their keys.
+pub(super) fn undeleted(text: &str) -> Result<BTreeMap<String, Error>, Error> {
+    if !text.contains("<DeleteResult") {
+        return Err(Error::Unavailable("the store does not confirm the deletion".to_owned()));
+    }
+    let left = xml::elements(text, "Error").filter_map(|entry| {
+        let code = xml::text(entry, "Code").unwrap_or_default();
+        let why = one_line(&format!("the store answers {code}"));
+        let error = match code.as_str() {
+            "NoSuchKey" => return None,
+            code if BUSY.contains(&code) => Error::Unavailable(why),
+            _ => Error::Refused(why),
+        };
+        Some((xml::text(entry, "Key")?, error))
+    });
+    Ok(left.collect())
+}

@@ -1,0 +1,306 @@
+//! Signs a request and sends it to the bucket.
+//!
+//! It also adapts to the store: to the bucket's region, to the checksum that it knows, and to keys that have ended.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use md5::{Digest as _, Md5};
+use parking_lot::Mutex;
+use ring::digest::{Digest, SHA256, digest};
+
+use super::Settings;
+use super::account::{Account, Variables, amazon};
+use super::answer::{has_code, is_busy, is_missing, refusal, region};
+use super::credentials::{Credentials, Keys, Source};
+use super::signature::{Headers, Unsigned, encoded, query, signed};
+use crate::clock::Clock;
+use crate::http::{Endpoint, Message, Response, Url};
+use crate::object_store::backend::Failure;
+use crate::object_store::{Error, aside};
+
+/// The times to connect and to answer. The deadline of the attempt comes before the second.
+const TIMES: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(24 * 3_600)];
+/// The largest answer that is no object and no list.
+const ANSWER_MAX: usize = 256 << 10;
+/// The largest body whose checksums are computed on the caller's thread.
+const HASHED_HERE_MAX: usize = 64 << 10;
+/// One for the region, one for the keys, one for the checksum.
+const ADAPTATIONS_MAX: usize = 3;
+/// The codes of errors that new keys may mend.
+const STALE_KEYS: [&str; 4] =
+    ["ExpiredToken", "TokenRefreshRequired", "InvalidToken", "InvalidAccessKeyId"];
+
+/// The checksum of a body, besides the one in the signature. A bucket with Object Lock takes no object without one.
+/// A PUT to a store that has refused one gets MD5.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Checksum {
+    None,
+    Sha256,
+    Md5,
+}
+
+/// A request.
+pub(super) struct Call<'a> {
+    method: &'static str,
+    /// None for the bucket itself.
+    key: Option<&'a str>,
+    pub(super) query: Vec<(&'static str, String)>,
+    pub(super) headers: Headers,
+    pub(super) body: Option<(Bytes, Checksum)>,
+    pub(super) answer_max: usize,
+}
+
+impl<'a> Call<'a> {
+    pub(super) fn new(method: &'static str, key: Option<&'a str>) -> Self {
+        let (query, headers) = (Vec::new(), Vec::new());
+        Self { method, key, query, headers, body: None, answer_max: ANSWER_MAX }
+    }
+
+    /// The same with a further parameter.
+    pub(super) fn with(mut self, name: &'static str, value: &str) -> Self {
+        self.query.push((name, value.to_owned()));
+        self
+    }
+}
+
+/// Everything about the way to the bucket but its region.
+#[derive(Clone)]
+struct Address {
+    bucket: String,
+    /// None for Amazon's.
+    endpoint: Option<String>,
+    /// A file with trusted authorities.
+    authorities: Option<String>,
+    is_virtual: bool,
+}
+
+/// The way to the bucket.
+struct Route {
+    region: String,
+    endpoint: Endpoint,
+    /// The path of the bucket, encoded, without a slash at its end.
+    path: String,
+}
+
+/// See the module.
+pub(super) struct Link {
+    address: Address,
+    /// The front of all keys: empty, or with a slash at its end.
+    prefix: String,
+    credentials: Credentials,
+    route: Mutex<Arc<Route>>,
+    /// The keys of the latest request, which no error may show.
+    latest_keys: Mutex<Option<Arc<Keys>>>,
+    has_answered: AtomicBool,
+    /// Whether the store has refused a PUT without MD5.
+    is_old: AtomicBool,
+}
+
+/// A server whose certificate is from the authorities in a file, or else from the system's.
+pub(super) fn endpoint(url: Url, authorities: Option<&str>) -> Result<Endpoint, String> {
+    let mut trust = BTreeMap::new();
+    if let Some(file) = authorities {
+        trust.insert("ssl.truststore.type".to_owned(), "PEM".to_owned());
+        trust.insert("ssl.truststore.location".to_owned(), file.to_owned());
+    }
+    Endpoint::new(url, &trust)
+        .map_err(|why| why.replace("ssl.truststore.location", "AWS_CA_BUNDLE"))
+}
+
+impl Address {
+    fn route(&self, region: &str) -> Result<Route, String> {
+        let address = self.endpoint.clone().unwrap_or_else(|| amazon("s3", region));
+        let wrong = || match address.contains('@') {
+            true => "the store's address must not have a user or a password".to_owned(),
+            false => format!("{address} is no address"),
+        };
+        let (mut url, bucket) = (Url::parse(&address).ok_or_else(wrong)?, &self.bucket);
+        // Some stores show their users an address with the bucket at its end.
+        let base = url.path().trim_end_matches('/');
+        let mut path = base.strip_suffix(&format!("/{bucket}")).unwrap_or(base).to_owned();
+        if self.is_virtual && fits_into_host(bucket, &url) {
+            let origin = url.origin().replacen("://", &format!("://{bucket}."), 1);
+            url = Url::parse(&origin).ok_or_else(wrong)?;
+        } else {
+            path = format!("{path}/{}", encoded(bucket));
+        }
+        let endpoint = endpoint(url, self.authorities.as_deref())?.keeping_connections();
+        Ok(Route { region: region.to_owned(), endpoint, path })
+    }
+}
+
+/// A certificate for `*.HOST` does not cover a name with a dot, and this machine or a number has no names below it.
+fn fits_into_host(bucket: &str, url: &Url) -> bool {
+    let (host, takes_dots) = (url.host(), url.origin().starts_with("http:"));
+    let name = host.split(':').next().unwrap_or_default();
+    let is_number = name.starts_with('[') || name == "localhost" || name.parse::<IpAddr>().is_ok();
+    let fits =
+        |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-') || byte == b'.' && takes_dots;
+    !is_number && bucket.bytes().all(fits)
+}
+
+impl Link {
+    pub(super) fn new(settings: &Settings, variables: Variables) -> Result<Self, String> {
+        let account = Account::read(&variables, !matches!(settings.keys, Source::First(_)))?;
+        let or_else = |own: &Option<String>, names: &[&str], key: &str| {
+            own.clone().or_else(|| account.setting(names, key))
+        };
+        let region = or_else(&settings.region, &["AWS_REGION", "AWS_DEFAULT_REGION"], "region");
+        let region = region.unwrap_or_else(|| "us-east-1".to_owned());
+        let credentials = Credentials::new(&settings.keys, &variables, &region)?;
+        let (bucket, prefix) = match settings.place.split_once('/') {
+            Some((bucket, prefix)) => (bucket, format!("{prefix}/")),
+            None => (settings.place.as_str(), String::new()),
+        };
+        let style = account.setting(&[], "s3.addressing_style");
+        let names = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"];
+        let address = Address {
+            bucket: bucket.to_owned(),
+            endpoint: or_else(&settings.endpoint, &names, "endpoint_url"),
+            authorities: account.setting(&["AWS_CA_BUNDLE"], "ca_bundle"),
+            is_virtual: settings.is_virtual.unwrap_or(style.as_deref() == Some("virtual")),
+        };
+        Ok(Self {
+            route: Mutex::new(Arc::new(address.route(&region)?)),
+            address,
+            prefix,
+            credentials,
+            latest_keys: Mutex::default(),
+            has_answered: false.into(),
+            is_old: settings.is_old.into(),
+        })
+    }
+
+    /// The address of the objects.
+    #[cfg(test)]
+    pub(super) fn location(&self) -> String {
+        let route = self.route.lock();
+        format!("{}{}/{}", route.endpoint.url.origin(), route.path, encoded(&self.prefix))
+    }
+
+    pub(super) fn has_answered(&self) -> bool {
+        self.has_answered.load(Ordering::Relaxed)
+    }
+
+    /// The key as the bucket knows it.
+    pub(super) fn whole_key(&self, key: &str) -> String {
+        format!("{}{key}", self.prefix)
+    }
+
+    /// The store's error as a text.
+    pub(super) fn refusal(&self, answer: &Response) -> String {
+        let keys = self.latest_keys.lock().clone();
+        let secrets = keys.iter().flat_map(|keys| [Some(&keys.secret), keys.token.as_ref()]);
+        refusal(answer, &secrets.flatten().map(String::as_str).collect::<Vec<_>>())
+    }
+
+    /// The answer, if it is no error.
+    pub(super) fn successful(&self, answer: Response) -> Result<Response, Error> {
+        match answer.status {
+            200..300 => Ok(answer),
+            412 => Err(Error::exists()),
+            _ if is_missing(&answer) => Err(Error::NotFound(self.refusal(&answer))),
+            _ => Err(Error::Refused(self.refusal(&answer))),
+        }
+    }
+
+    /// Sends a request that must succeed.
+    pub(super) async fn succeed(&self, call: Call<'_>) -> Result<Response, Failure> {
+        let answer = self.send(call).await?;
+        Ok(self.successful(answer)?)
+    }
+
+    /// Sends a request, and again in the way that the store's error suggests. A busy store is a failure.
+    pub(super) async fn send(&self, call: Call<'_>) -> Result<Response, Failure> {
+        let (mut adaptations, mut is_old) = (0, self.is_old.load(Ordering::Relaxed));
+        loop {
+            let keys = self.credentials.keys().await?;
+            let route = self.route.lock().clone();
+            let answer = self.send_once(&route, &keys, &call, is_old).await?;
+            self.has_answered.store(true, Ordering::Relaxed);
+            *self.latest_keys.lock() = Some(keys.clone());
+            if is_busy(&answer) {
+                let error = Error::Unavailable(self.refusal(&answer));
+                return Err(Failure { error, pause: answer.retry_after() });
+            }
+            if answer.status < 300 {
+                self.is_old.fetch_or(is_old, Ordering::Relaxed);
+            }
+            if adaptations == ADAPTATIONS_MAX {
+                return Ok(answer);
+            }
+            adaptations += 1;
+            if let Some(moved) = region(&answer).filter(|region| *region != route.region) {
+                let address = self.address.clone();
+                let route = aside(move || address.route(&moved).map_err(Error::Refused)).await?;
+                *self.route.lock() = Arc::new(route);
+            } else if has_code(&answer, &STALE_KEYS) {
+                if self.credentials.replace(Some(&keys)).await? == keys {
+                    return Ok(answer);
+                }
+            } else if call.method == "PUT" && matches!(answer.status, 400 | 501) && !is_old {
+                is_old = true;
+            } else {
+                return Ok(answer);
+            }
+        }
+    }
+
+    async fn send_once(
+        &self,
+        route: &Route,
+        keys: &Keys,
+        call: &Call<'_>,
+        is_old: bool,
+    ) -> Result<Response, Error> {
+        let (body, checksum) = call.body.clone().unzip();
+        let checksum = match checksum {
+            Some(_) if is_old && call.method == "PUT" => Checksum::Md5,
+            checksum => checksum.unwrap_or(Checksum::None),
+        };
+        let content = body.clone().unwrap_or_default();
+        let (hash, header) = match content.len() <= HASHED_HERE_MAX {
+            true => checksums(&content, checksum),
+            false => aside(move || Ok(checksums(&content, checksum))).await?,
+        };
+        let (url, method) = (&route.endpoint.url, call.method);
+        let mut headers = call.headers.clone();
+        headers.extend(header.into_iter().chain([("host", url.host())]));
+        let path = match call.key {
+            Some(key) => format!("{}/{}", route.path, encoded(&self.whole_key(key))),
+            None if route.path.is_empty() => "/".to_owned(),
+            None => route.path.clone(),
+        };
+        let query = query(&call.query);
+        let request = Unsigned { method, path: &path, query: &query, headers, hash: hash.as_ref() };
+        let headers = signed(request, keys, &route.region, Clock::System.now());
+        let headers: Vec<_> = headers.iter().map(|(name, value)| (*name, value.as_str())).collect();
+        let path = &if query.is_empty() { path } else { format!("{path}?{query}") };
+        let message =
+            Message { method, path, headers: &headers, body, answer_max: call.answer_max };
+        route.endpoint.call(&message, TIMES).await.map_err(|why| {
+            match why.starts_with(crate::http::TOO_LONG) {
+                true => Error::too_large(call.answer_max),
+                false => Error::Unavailable(format!("{}: {why}", url.origin())),
+            }
+        })
+    }
+}
+
+/// The SHA-256 of a body, and the header with its checksum.
+fn checksums(body: &[u8], checksum: Checksum) -> (Digest, Option<(&'static str, String)>) {
+    let hash = digest(&SHA256, body);
+    let header = match checksum {
+        Checksum::None => None,
+        Checksum::Sha256 => Some(("x-amz-checksum-sha256", STANDARD.encode(hash))),
+        Checksum::Md5 => Some(("content-md5", STANDARD.encode(Md5::digest(body)))),
+    };
+    (hash, header)
+}

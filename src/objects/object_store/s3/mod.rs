@@ -1,0 +1,233 @@
+//! A bucket of a store that speaks S3.
+//!
+//! This file has the requests. `link` signs and sends them, by `signature`, with the keys of `credentials`; `answer`
+//! and `xml` read what comes back. `account` reads the variables and files that all tools of S3 share.
+
+mod account;
+mod answer;
+mod credentials;
+mod link;
+mod signature;
+#[cfg(test)]
+mod tests;
+mod web_identity;
+mod xml;
+
+use std::fmt::Write as _;
+use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+
+use super::Error;
+use super::backend::{Attempt, Backend, Begun, Failure, Found, Page};
+pub use account::Variables;
+use answer::{has_code, is_missing, may_be_missing};
+pub(crate) use credentials::{Keys, Origin, Source};
+use link::{Call, Checksum, Link};
+
+/// The largest list, and the largest answer about deleted objects.
+const LIST_BYTES_MAX: usize = 8 << 20;
+
+/// A bucket, and the way to it. The variables and the profile fill in what is none.
+#[derive(Clone, Debug)]
+pub(crate) struct Settings {
+    /// `BUCKET`, or `BUCKET/PREFIX`.
+    pub(crate) place: String,
+    pub(crate) region: Option<String>,
+    pub(crate) endpoint: Option<String>,
+    /// Whether the bucket's name goes into the host, where it can, and not into the path.
+    pub(crate) is_virtual: Option<bool>,
+    pub(crate) keys: Source,
+    pub(crate) storage_class: Option<String>,
+    /// Whether the store knows no checksum but MD5.
+    pub(crate) is_old: bool,
+}
+
+impl Settings {
+    /// The settings of a command, which has only the variables and the profile.
+    pub(super) fn of_tools(place: &str) -> Result<Self, String> {
+        let place = place.trim_end_matches('/').to_owned();
+        if place.is_empty() {
+            return Err("s3:// needs the name of a bucket".to_owned());
+        }
+        Ok(Self {
+            place,
+            region: None,
+            endpoint: None,
+            is_virtual: None,
+            keys: Source::First(&[Origin::Variables, Origin::Profile, Origin::WebIdentity]),
+            storage_class: None,
+            is_old: false,
+        })
+    }
+}
+
+pub(super) struct S3 {
+    link: Link,
+    storage_class: Option<String>,
+    /// Whether the store has refused to delete several objects by one request.
+    deletes_singly: AtomicBool,
+}
+
+impl S3 {
+    pub(super) fn new(settings: &Settings, variables: Variables) -> Result<Self, String> {
+        let (link, storage_class) =
+            (Link::new(settings, variables)?, settings.storage_class.clone());
+        Ok(Self { link, storage_class, deletes_singly: false.into() })
+    }
+
+    /// A request that makes an object.
+    fn making<'a>(&self, method: &'static str, key: &'a str) -> Call<'a> {
+        let mut call = Call::new(method, Some(key));
+        call.headers.extend(self.storage_class.clone().map(|class| ("x-amz-storage-class", class)));
+        call
+    }
+
+    async fn delete_one(&self, key: &str) -> Result<(), Failure> {
+        match self.link.succeed(Call::new("DELETE", Some(key))).await {
+            Ok(_) | Err(Failure { error: Error::NotFound(_), .. }) => Ok(()),
+            Err(failure) => Err(failure),
+        }
+    }
+
+    async fn delete_many(&self, keys: &[String]) -> Result<Vec<(String, Error)>, Failure> {
+        let mut body = String::from("<Delete><Quiet>true</Quiet>");
+        for key in keys {
+            let key = xml::escaped(&self.link.whole_key(key));
+            write!(body, "<Object><Key>{key}</Key></Object>").expect("a string takes everything");
+        }
+        let mut call = Call::new("POST", None).with("delete", "");
+        call.body = Some(((body + "</Delete>").into(), Checksum::Md5));
+        call.answer_max = LIST_BYTES_MAX;
+        let answer = self.link.send(call).await?;
+        if matches!(answer.status, 400 | 405 | 501) {
+            self.deletes_singly.store(true, Ordering::Relaxed);
+            let error = Error::Unavailable(self.link.refusal(&answer));
+            return Ok(keys.iter().map(|key| (key.clone(), error.clone())).collect());
+        }
+        let answer = self.link.successful(answer)?;
+        let left = answer::undeleted(&String::from_utf8_lossy(&answer.body))?;
+        let of = |key: &String| Some((key.clone(), left.get(&self.link.whole_key(key))?.clone()));
+        Ok(keys.iter().filter_map(of).collect())
+    }
+}
+
+impl Backend for S3 {
+    fn put<'a>(&'a self, key: &'a str, body: Bytes, is_new: bool) -> Attempt<'a, ()> {
+        Box::pin(async move {
+            let mut call = self.making("PUT", key);
+            call.headers.extend(is_new.then(|| ("if-none-match", "*".to_owned())));
+            call.body = Some((body, Checksum::Sha256));
+            self.link.succeed(call).await.map(drop)
+        })
+    }
+
+    fn get<'a>(
+        &'a self,
+        key: &'a str,
+        range: Option<Range<u64>>,
+        bytes_max: usize,
+    ) -> Attempt<'a, Found> {
+        Box::pin(async move {
+            let mut call = Call::new("GET", Some(key));
+            let header = |range: &Range<u64>| format!("bytes={}-{}", range.start, range.end - 1);
+            call.headers.extend(range.as_ref().map(|range| ("range", header(range))));
+            call.answer_max = call.answer_max.max(bytes_max);
+            let answer = self.link.send(call).await?;
+            match answer.status {
+                200 | 206 => Ok(Found::Object(answer::content(answer, range, bytes_max)?)),
+                416 => Ok(Found::Object(Bytes::new())),
+                _ if is_missing(&answer) => Ok(Found::Missing),
+                _ if may_be_missing(&answer) => Ok(Found::Denied(self.link.refusal(&answer))),
+                _ if has_code(&answer, &["InvalidObjectState"]) => {
+                    Ok(Found::Archived(self.link.refusal(&answer)))
+                }
+                _ => Err(Error::Refused(self.link.refusal(&answer)).into()),
+            }
+        })
+    }
+
+    fn size<'a>(&'a self, key: &'a str) -> Attempt<'a, u64> {
+        Box::pin(async move {
+            let answer = self.link.succeed(Call::new("HEAD", Some(key))).await?;
+            let size = answer.header("content-length").and_then(|size| size.parse().ok());
+            Ok(size.ok_or_else(|| answer::lacks("the size"))?)
+        })
+    }
+
+    fn list<'a>(&'a self, prefix: &'a str, from: Option<&'a str>) -> Attempt<'a, Page> {
+        Box::pin(async move {
+            let mut call = Call::new("GET", None).with("list-type", "2").with("delimiter", "/");
+            call = call.with("prefix", &self.link.whole_key(prefix));
+            call.query.extend(from.map(|from| ("continuation-token", from.to_owned())));
+            call.answer_max = LIST_BYTES_MAX;
+            let answer = self.link.succeed(call).await?;
+            Ok(answer::page(&String::from_utf8_lossy(&answer.body), &self.link.whole_key(""))?)
+        })
+    }
+
+    fn delete<'a>(&'a self, keys: &'a [String]) -> Attempt<'a, Vec<(String, Error)>> {
+        Box::pin(async move {
+            match keys {
+                [key] => self.delete_one(key).await.map(|()| Vec::new()),
+                _ => self.delete_many(keys).await,
+            }
+        })
+    }
+
+    fn begin<'a>(&'a self, key: &'a str) -> Attempt<'a, String> {
+        Box::pin(async move {
+            let mut call = self.making("POST", key).with("uploads", "");
+            call.body = Some((Bytes::new(), Checksum::None));
+            let answer = self.link.succeed(call).await?;
+            let id = xml::text(&String::from_utf8_lossy(&answer.body), "UploadId");
+            Ok(id.ok_or_else(|| answer::lacks("the id of the upload"))?)
+        })
+    }
+
+    fn part<'a>(&'a self, upload: &'a Begun, body: Bytes) -> Attempt<'a, String> {
+        Box::pin(async move {
+            let mut call = Call::new("PUT", Some(&upload.key)).with("uploadId", &upload.id);
+            call = call.with("partNumber", &(upload.tags.len() + 1).to_string());
+            call.body = Some((body, Checksum::None));
+            let answer = self.link.succeed(call).await?;
+            Ok(answer
+                .header("etag")
+                .ok_or_else(|| answer::lacks("the tag of the part"))?
+                .to_owned())
+        })
+    }
+
+    fn complete<'a>(&'a self, upload: &'a Begun) -> Attempt<'a, ()> {
+        Box::pin(async move {
+            let mut body = String::from("<CompleteMultipartUpload>");
+            for (number, tag) in (1..).zip(&upload.tags) {
+                let tag = xml::escaped(tag);
+                write!(body, "<Part><PartNumber>{number}</PartNumber><ETag>{tag}</ETag></Part>")
+                    .expect("a string takes everything");
+            }
+            let mut call = Call::new("POST", Some(&upload.key)).with("uploadId", &upload.id);
+            call.body = Some(((body + "</CompleteMultipartUpload>").into(), Checksum::None));
+            let answer = self.link.succeed(call).await?;
+            // The status leaves before the work is done, so an error comes with 200.
+            match String::from_utf8_lossy(&answer.body).contains("<CompleteMultipartUploadResult") {
+                true => Ok(()),
+                false => Err(Error::Unavailable(self.link.refusal(&answer)).into()),
+            }
+        })
+    }
+
+    fn abort<'a>(&'a self, upload: &'a Begun) -> Attempt<'a, ()> {
+        let call = Call::new("DELETE", Some(&upload.key)).with("uploadId", &upload.id);
+        Box::pin(async move { self.link.succeed(call).await.map(drop) })
+    }
+
+    fn deletions_max(&self) -> usize {
+        if self.deletes_singly.load(Ordering::Relaxed) { 1 } else { 1_000 }
+    }
+
+    fn has_answered(&self) -> bool {
+        self.link.has_answered()
+    }
+}

@@ -1,0 +1,90 @@
+//! Keys for a role, in exchange for a token in a file, as Kubernetes gives it to a pod.
+
+use std::time::Duration;
+
+use super::account::{Account, amazon};
+use super::answer::{is_busy, refusal};
+use super::link::endpoint;
+use super::signature::query;
+use super::{Keys, xml};
+use crate::clock::Clock;
+use crate::encoding;
+use crate::http::{Endpoint, Message, Url};
+use crate::object_store::Error;
+
+/// The times to connect and to answer. They leave the request that renews the keys some of its own time.
+const TIMES: [Duration; 2] = [Duration::from_secs(3), Duration::from_secs(5)];
+const ANSWER_MAX: usize = 64 << 10;
+/// The life of keys whose end is not stated, and the longest one that is believed.
+const LIFE_MS: [i64; 2] = [15 * 60_000, 12 * 3_600_000];
+
+/// A role with the token for it.
+pub(super) struct Role {
+    name: String,
+    session: String,
+    token: String,
+    service: Box<Endpoint>,
+}
+
+impl Role {
+    /// The role of the variables or of the profile, if they name one.
+    pub(super) fn read(account: &Account, region: &str) -> Result<Option<Self>, String> {
+        let file = account.setting(&["AWS_WEB_IDENTITY_TOKEN_FILE"], "web_identity_token_file");
+        let Some(file) = file else { return Ok(None) };
+        let name = account.setting(&["AWS_ROLE_ARN"], "role_arn");
+        let name = name.ok_or("a web identity needs the environment variable AWS_ROLE_ARN")?;
+        let bytes =
+            std::fs::read(&file).map_err(|error| format!("{file} cannot be read: {error}"))?;
+        let token = encoding::decode(&bytes).ok_or_else(|| format!("{file} is no text"))?;
+        let session = account.setting(&["AWS_ROLE_SESSION_NAME"], "role_session_name");
+        let address =
+            account.setting(&["AWS_ENDPOINT_URL_STS", "AWS_ENDPOINT_URL"], "endpoint_url");
+        let url = Url::parse(&address.unwrap_or_else(|| amazon("sts", region)));
+        let url = url.ok_or("AWS_ENDPOINT_URL_STS is not http(s)://HOST[:PORT]")?;
+        let authorities = account.setting(&["AWS_CA_BUNDLE"], "ca_bundle");
+        Ok(Some(Self {
+            name,
+            session: session.unwrap_or_else(|| "vltava".to_owned()),
+            token: token.trim().to_owned(),
+            service: Box::new(endpoint(url, authorities.as_deref())?),
+        }))
+    }
+
+    /// New keys, and the time for which they are valid.
+    pub(super) async fn assume(&self) -> Result<(Keys, Duration), Error> {
+        let body = query(&[
+            ("Action", "AssumeRoleWithWebIdentity".to_owned()),
+            ("Version", "2011-06-15".to_owned()),
+            ("RoleArn", self.name.clone()),
+            ("RoleSessionName", self.session.clone()),
+            ("WebIdentityToken", self.token.clone()),
+        ]);
+        let message = Message {
+            method: "POST",
+            path: self.service.url.path(),
+            headers: &[("Content-Type", "application/x-www-form-urlencoded")],
+            body: Some(body.into()),
+            answer_max: ANSWER_MAX,
+        };
+        let about =
+            format!("no keys for the role {} from {}", self.name, self.service.url.origin());
+        let answer = self.service.call(&message, TIMES).await;
+        let answer = answer.map_err(|why| Error::Unavailable(why).about(&about))?;
+        let text = String::from_utf8_lossy(&answer.body);
+        let part = |name| xml::text(&text, name).map(|part| part.trim().to_owned());
+        let (200, Some(id), Some(secret)) =
+            (answer.status, part("AccessKeyId"), part("SecretAccessKey"))
+        else {
+            let why = refusal(&answer, &[&self.token]);
+            let passes = is_busy(&answer)
+                || matches!(part("Code").as_deref(), Some("IDPCommunicationError" | "Throttling"));
+            return Err(
+                if passes { Error::Unavailable(why) } else { Error::Refused(why) }.about(&about)
+            );
+        };
+        let life =
+            xml::time(&text, "Expiration").map_or(LIFE_MS[0], |end| end - Clock::System.now());
+        let life = Duration::from_millis(life.clamp(0, LIFE_MS[1]).unsigned_abs());
+        Ok((Keys { id, secret, token: part("SessionToken") }, life))
+    }
+}

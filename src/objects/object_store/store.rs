@@ -1,0 +1,178 @@
+//! The handle of a store, and its requests.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+
+use super::Error;
+use super::backend::{Backend, Found, Page};
+use super::directory::Directory;
+use super::retry::{Patience, Retrying};
+use super::s3::{self, S3, Variables};
+
+/// The most entries of one folder, and the most pages of its list.
+const ENTRIES_MAX: usize = 3_000_000;
+const PAGES_MAX: usize = 100_000;
+/// How often objects are deleted again that a busy store has left.
+const DELETION_ROUNDS: u32 = 6;
+
+/// A store. Clones share its connections.
+#[derive(Clone)]
+pub struct Store(pub(super) Arc<Retrying>);
+
+impl fmt::Debug for Store {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Store")
+    }
+}
+
+impl Store {
+    pub(super) fn new(backend: impl Backend + 'static, patience: Patience) -> Self {
+        let backend = Box::new(backend);
+        Self(Arc::new(Retrying { backend, patience, requests: 0.into(), retries: 0.into() }))
+    }
+
+    /// The files below `root`, which is made when the first one is written.
+    pub fn directory(root: PathBuf, patience: Patience) -> Self {
+        Self::new(Directory::new(root), patience)
+    }
+
+    /// The objects below `BUCKET/PREFIX`, found as other tools of S3 find them. It reads files, and sends nothing.
+    pub fn bucket(place: &str, variables: Variables, patience: Patience) -> Result<Self, String> {
+        Self::s3(&s3::Settings::of_tools(place)?, variables, patience)
+    }
+
+    pub(crate) fn s3(
+        settings: &s3::Settings,
+        variables: Variables,
+        patience: Patience,
+    ) -> Result<Self, String> {
+        Ok(Self::new(S3::new(settings, variables)?, patience))
+    }
+
+    /// The numbers of all attempts, and of those that were repetitions.
+    pub(crate) fn attempts(&self) -> (u64, u64) {
+        (self.0.requests.load(Ordering::Relaxed), self.0.retries.load(Ordering::Relaxed))
+    }
+
+    /// Writes an object, in the place of any other of this key.
+    pub async fn put(&self, key: &str, body: Bytes) -> Result<(), Error> {
+        let attempt = || self.0.backend.put(key, body.clone(), false);
+        self.0.repeat(key, body.len() as u64, &attempt).await
+    }
+
+    /// Writes an object unless there is one with other bytes: that is [`Error::Exists`].
+    pub async fn put_new(&self, key: &str, body: Bytes) -> Result<(), Error> {
+        let attempt = || self.0.backend.put(key, body.clone(), true);
+        let outcome = self.0.repeat(key, body.len() as u64, &attempt).await;
+        if !matches!(outcome, Err(Error::Exists(_))) {
+            return outcome;
+        }
+        // After a lost answer the next attempt meets the object of the first.
+        match self.find(key, Some(0..body.len() as u64 + 1), body.len() + 1).await? {
+            Found::Object(there) if there == body => Ok(()),
+            _ => outcome,
+        }
+    }
+
+    /// Reads an object of at most `bytes_max`, or a range of it.
+    pub async fn find(
+        &self,
+        key: &str,
+        range: Option<Range<u64>>,
+        bytes_max: usize,
+    ) -> Result<Found, Error> {
+        if range.as_ref().is_some_and(Range::is_empty) {
+            return Ok(Found::Object(Bytes::new()));
+        }
+        let bytes = range.as_ref().map_or(0, |range| range.end - range.start);
+        self.0.repeat(key, bytes, &|| self.0.backend.get(key, range.clone(), bytes_max)).await
+    }
+
+    /// A whole object of at most `bytes_max`.
+    pub(crate) async fn get(&self, key: &str, bytes_max: usize) -> Result<Bytes, Error> {
+        content(self.find(key, None, bytes_max).await?)
+    }
+
+    /// Exactly the bytes of a range.
+    pub(crate) async fn get_range(&self, key: &str, range: Range<u64>) -> Result<Bytes, Error> {
+        let (len, end) = ((range.end - range.start) as usize, range.end);
+        let bytes = content(self.find(key, Some(range), len).await?)?;
+        match bytes.len() == len {
+            true => Ok(bytes),
+            false => Err(Error::Damaged(format!("it ends before byte {end}"))),
+        }
+    }
+
+    pub(crate) async fn size(&self, key: &str) -> Result<u64, Error> {
+        self.0.repeat(key, 0, &|| self.0.backend.size(key)).await
+    }
+
+    /// The objects and folders whose keys begin with `prefix` and have no further slash.
+    pub(crate) async fn list(&self, prefix: &str) -> Result<Page, Error> {
+        let mut all = Page::default();
+        for _ in 0..PAGES_MAX {
+            let from = all.next.take();
+            let page =
+                self.0.repeat(prefix, 0, &|| self.0.backend.list(prefix, from.as_deref())).await?;
+            all.objects.extend(page.objects);
+            all.folders.extend(page.folders);
+            if page.next.is_none() {
+                return Ok(all);
+            }
+            if page.next == from || all.objects.len() + all.folders.len() > ENTRIES_MAX {
+                break;
+            }
+            all.next = page.next;
+        }
+        Err(Error::Damaged("the list of objects has no end".to_owned()))
+    }
+
+    /// Deletes objects, and returns those that are left. A missing one counts as deleted.
+    pub(crate) async fn delete(&self, mut keys: Vec<String>) -> BTreeMap<String, Error> {
+        let mut left = BTreeMap::new();
+        for round in 1..=DELETION_ROUNDS {
+            let (mut rest, mut again) = (keys.as_slice(), Vec::new());
+            while let Some(first) = rest.first() {
+                let (some, later) = rest.split_at(rest.len().min(self.0.backend.deletions_max()));
+                let failed = match self.0.repeat(first, 0, &|| self.0.backend.delete(some)).await {
+                    Ok(failed) => failed,
+                    // Each further request would wait as long.
+                    Err(error @ Error::Unavailable(_)) => {
+                        again.extend_from_slice(rest);
+                        left.extend(again.into_iter().map(|key| (key, error.clone())));
+                        return left;
+                    }
+                    Err(error) => some.iter().map(|key| (key.clone(), error.clone())).collect(),
+                };
+                for (key, error) in failed {
+                    if matches!(error, Error::Unavailable(_)) && round < DELETION_ROUNDS {
+                        again.push(key);
+                    } else {
+                        left.insert(key, error);
+                    }
+                }
+                rest = later;
+            }
+            if again.is_empty() {
+                break;
+            }
+            keys = again;
+            tokio::time::sleep(self.0.patience.pause(round)).await;
+        }
+        left
+    }
+}
+
+fn content(found: Found) -> Result<Bytes, Error> {
+    match found {
+        Found::Object(bytes) => Ok(bytes),
+        Found::Missing => Err(Error::missing()),
+        Found::Denied(why) | Found::Archived(why) => Err(Error::Refused(why)),
+    }
+}
