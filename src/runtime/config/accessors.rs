@@ -124,8 +124,34 @@ accessors! {
     pub(super) create_topic_policy_class_name: maybe_class = "create.topic.policy.class.name";
     pub(super) alter_config_policy_class_name: maybe_class = "alter.config.policy.class.name";
     pub(super) client_quota_callback_class: maybe_class = "client.quota.callback.class";
-    pub(super) remote_log_storage_system_enable: bool = "remote.log.storage.system.enable";
     pub authorizer_class_name: text = "authorizer.class.name";
+
+    // Tiered storage.
+    pub remote_log_storage_system_enable: bool = "remote.log.storage.system.enable";
+    pub remote_log_storage_manager_class_name: maybe_text = "remote.log.storage.manager.class.name";
+    pub remote_log_storage_manager_impl_prefix: text = "remote.log.storage.manager.impl.prefix";
+    pub(super) remote_log_metadata_manager_class_name: text = "remote.log.metadata.manager.class.name";
+    pub remote_log_metadata_manager_impl_prefix: text = "remote.log.metadata.manager.impl.prefix";
+    pub(super) remote_log_metadata_manager_listener_name: maybe_text = "remote.log.metadata.manager.listener.name";
+    pub remote_log_metadata_custom_metadata_max_bytes: i32 = "remote.log.metadata.custom.metadata.max.bytes";
+    pub remote_log_manager_task_interval_ms: i64 = "remote.log.manager.task.interval.ms";
+    pub remote_log_manager_task_retry_backoff_ms: i64 = "remote.log.manager.task.retry.backoff.ms";
+    pub remote_log_manager_task_retry_backoff_max_ms: i64 = "remote.log.manager.task.retry.backoff.max.ms";
+    pub remote_log_manager_task_retry_jitter: f64 = "remote.log.manager.task.retry.jitter";
+    pub remote_log_manager_copier_thread_pool_size: i32 = "remote.log.manager.copier.thread.pool.size";
+    pub remote_log_manager_expiration_thread_pool_size: i32 = "remote.log.manager.expiration.thread.pool.size";
+    pub remote_log_manager_copy_max_bytes_per_second: i64 = "remote.log.manager.copy.max.bytes.per.second";
+    pub remote_log_manager_copy_quota_window_num: i32 = "remote.log.manager.copy.quota.window.num";
+    pub remote_log_manager_copy_quota_window_size_seconds: i32 = "remote.log.manager.copy.quota.window.size.seconds";
+    pub remote_log_manager_fetch_max_bytes_per_second: i64 = "remote.log.manager.fetch.max.bytes.per.second";
+    pub remote_log_manager_fetch_quota_window_num: i32 = "remote.log.manager.fetch.quota.window.num";
+    pub remote_log_manager_fetch_quota_window_size_seconds: i32 = "remote.log.manager.fetch.quota.window.size.seconds";
+    pub remote_log_orphan_sweep_interval_ms: i64 = "remote.log.orphan.sweep.interval.ms";
+    pub remote_log_reader_threads: i32 = "remote.log.reader.threads";
+    pub remote_log_reader_max_pending_tasks: i32 = "remote.log.reader.max.pending.tasks";
+    pub remote_fetch_max_wait_ms: i32 = "remote.fetch.max.wait.ms";
+    pub remote_list_offsets_request_timeout_ms: i64 = "remote.list.offsets.request.timeout.ms";
+    pub follower_fetch_last_tiered_offset_enable: bool = "follower.fetch.last.tiered.offset.enable";
 
     // Sockets, connections and requests.
     pub socket_listen_backlog_size: i32 = "socket.listen.backlog.size";

@@ -28,6 +28,7 @@ pub(super) fn check(config: &Config) -> Checked {
     check_advertised(config)?;
     check_connections(config)?;
     check_early_start(config)?;
+    tiered::check(config)?;
     secured::check(config)
 }
 
@@ -430,4 +431,5 @@ mod idle;
 mod secured;
 #[cfg(test)]
 mod tests;
+mod tiered;
 mod unknown;

@@ -283,6 +283,9 @@ fn check_reconfiguration(before: &Config, after: &Config) -> Result<(), String> 
     if after.max_connections() <= 0 {
         return Err(format!("Invalid max.connections {}", after.max_connections()));
     }
+    if after.remote_log_storage_system_enable() {
+        after.check_changed_local_retention()?;
+    }
     check_advertised(before, after)?;
     check_protocols(before, after)?;
     if master_key(after.log_encryption_key()).is_some()
@@ -300,6 +303,16 @@ fn check_reconfiguration(before: &Config, after: &Config) -> Result<(), String> 
 /// Checks the settings that a topic would have. `config` has the broker's values for those that the topic does not set.
 pub fn validate_topic(config: &Config, settings: &Settings) -> Result<(), ApiError> {
     LogConfig::new(config, settings).map(|_| ()).map_err(invalid_config)
+}
+
+/// The same for a topic that exists, and has the settings `before`.
+pub fn validate_topic_change(
+    config: &Config,
+    before: &Settings,
+    settings: &Settings,
+) -> Result<(), ApiError> {
+    let changed = LogConfig::new(config, settings);
+    changed.and_then(|changed| changed.check_switched_off(before)).map_err(invalid_config)
 }
 
 /// Checks the settings that a group would have against the bounds that the broker sets.

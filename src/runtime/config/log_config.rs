@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use super::keys::{self, Fallback, TOPIC, TopicSynonym, Unit, topic_synonyms};
 use super::server::Config;
+use super::tiered::RemoteConfig;
 use super::value::{self, Value};
 
 /// The refusal of an encrypted topic by a broker that could not write to it.
@@ -99,12 +100,8 @@ pub struct LogConfig {
     pub leader_replication_throttled_replicas: Vec<String>,
     /// `partition:broker` pairs whose followers are throttled, or `*`.
     pub follower_replication_throttled_replicas: Vec<String>,
-    /// Whether old segments go to remote storage.
-    pub remote_storage_enable: bool,
-    /// How much stays local with remote storage; -2 for as much as `retention.bytes`.
-    pub local_retention_bytes: i64,
-    /// How long it stays local with remote storage; -2 for as long as `retention.ms`.
-    pub local_retention_ms: i64,
+    /// The settings for tiered storage.
+    pub remote: RemoteConfig,
     /// Whether share groups may use the topic as their dead-letter queue.
     pub takes_dead_letters: bool,
     /// The name of the master key for new segments; none if the setting names none.
@@ -130,11 +127,7 @@ impl LogConfig {
         {
             return Err(NO_MASTER_KEYS.to_owned());
         }
-        if config.remote_storage_enable {
-            return Err("Tiered Storage functionality is disabled in the broker. \
-                        Topic cannot be configured with remote log storage."
-                .to_string());
-        }
+        config.check_tiered(broker)?;
         Ok(config)
     }
 
@@ -191,9 +184,15 @@ impl LogConfig {
             follower_replication_throttled_replicas: read
                 .list("follower.replication.throttled.replicas")
                 .to_vec(),
-            remote_storage_enable: read.boolean("remote.storage.enable"),
-            local_retention_bytes: read.long("local.retention.bytes")?,
-            local_retention_ms: read.long("local.retention.ms")?,
+            remote: RemoteConfig {
+                enable: read.boolean("remote.storage.enable"),
+                copy_disable: read.boolean("remote.log.copy.disable"),
+                delete_on_disable: read.boolean("remote.log.delete.on.disable"),
+                local_retention_ms: read.long("local.retention.ms")?,
+                local_retention_bytes: read.long("local.retention.bytes")?,
+                copy_lag_ms: read.long("remote.copy.lag.ms")?,
+                copy_lag_bytes: read.long("remote.copy.lag.bytes")?,
+            },
             takes_dead_letters: read.boolean("errors.deadletterqueue.group.enable"),
             encryption_key: master_key(read.text("encryption.key")).map(Arc::from),
             encryption_off: read.text("encryption.key") == "none",

@@ -46,6 +46,7 @@ mod reference;
 mod server;
 mod source;
 mod testing;
+mod tiered;
 mod value;
 
 pub use environment::JAAS_FILE;
@@ -61,4 +62,5 @@ pub use record_filter::RecordFilter;
 pub use reference::page as reference_page;
 pub use server::{Config, Overlay, Remarks, Roles};
 pub use source::Sources;
+pub use tiered::{NOT_IN_CLEAR, RemoteConfig};
 pub use value::{Value, java_double, parse_duration, parse_list, parse_value};

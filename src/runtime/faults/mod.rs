@@ -13,7 +13,7 @@ pub use points::{Held, hold, pass, plant};
 
 /// Every mistake that can be planted.
 #[cfg(any(debug_assertions, feature = "faults"))]
-pub const PLANTED: [&str; 13] = [
+pub const PLANTED: [&str; 18] = [
     "acknowledged-before-replicated",
     "no-deduplication-after-election",
     "high-watermark-ahead",
@@ -27,6 +27,11 @@ pub const PLANTED: [&str; 13] = [
     "accepted-before-stored",
     "aborted-value-replaces",
     "compacted-not-synced",
+    "deleted-before-copied",
+    "failed-copy-finished",
+    "start-raised-to-local",
+    "copy-without-aborted",
+    "copy-expired-early",
 ];
 
 /// No mistake can be planted in a released binary.

@@ -25,6 +25,7 @@ mod software;
 mod spellings;
 mod table;
 mod text;
+mod tiering;
 mod topics;
 mod transactions;
 
@@ -52,6 +53,7 @@ pub use share_state::ShareStateMetrics;
 pub use software::SoftwareMetrics;
 pub use table::{Column, Table, labels};
 pub use text::Exposition;
+pub use tiering::{RemoteEvent, TieringMetrics};
 pub use topics::{TopicCounts, TopicMetrics};
 pub use transactions::{TransactionMetrics, Waiting};
 
@@ -153,6 +155,8 @@ pub struct Metrics {
     pub dead_letters: DeadLetterMetrics,
     /// The fetchers of followed partitions.
     pub replication: ReplicationMetrics,
+    /// Tiered storage.
+    pub tiering: TieringMetrics,
     /// Waiting transactions.
     pub transactions: TransactionMetrics,
     /// Leaders that were elected without being in sync, since the start of this node.

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::config::dynamic::{self, Operation, Owner, Settings};
 use crate::config::keys::{self, CLIENT_METRICS, GROUP, TOPIC};
-use crate::config::{Config, parse_list};
+use crate::config::{Config, NOT_IN_CLEAR, master_key, parse_list};
 use crate::controller::eligible;
 use crate::controller::names;
 use crate::error::{ApiError, ErrorCode};
@@ -21,6 +21,7 @@ use crate::wire::messages::incremental_alter_configs::AlterableConfig;
 use crate::wire::stored::metadata::{ClearElrRecord, ConfigRecord, MetadataRecord};
 
 const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
+const LOG_ENCRYPTION_KEY: &str = "log.encryption.key";
 const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
 
 /// The longest value that Kafka stores.
@@ -133,6 +134,9 @@ impl<'a> Target<'a> {
                 self.check_can_cordon()?;
                 self.check_cordons(value.as_deref().unwrap_or_default())?;
             }
+            if key == LOG_ENCRYPTION_KEY && self.kind == ResourceType::BROKER {
+                self.check_nothing_in_clear(value.as_deref().unwrap_or_default())?;
+            }
             match value {
                 Some(value) if value.len() > VALUE_BYTES_MAX => {
                     return Err(invalid_config(format!(
@@ -240,6 +244,25 @@ impl<'a> Target<'a> {
         }
     }
 
+    /// A master key for all topics must not meet one that is copied to a plain bucket.
+    fn check_nothing_in_clear(&self, name: &str) -> Result<(), ApiError> {
+        if master_key(name.trim()).is_none() || self.config.encrypts_copies() {
+            return Ok(());
+        }
+        let own = |topic: &str, key| self.image.configs.value(ResourceType::TOPIC, topic, key);
+        let tiered = self.image.topics.iter().find(|topic| {
+            let enable = own(&topic.name, "remote.storage.enable").unwrap_or_default();
+            enable.trim().eq_ignore_ascii_case("true")
+                && own(&topic.name, "encryption.key").is_none()
+        });
+        tiered.map_or(Ok(()), |topic| {
+            Err(invalid_config(format!(
+                "{LOG_ENCRYPTION_KEY} would apply to {}. {NOT_IN_CLEAR}",
+                topic.name
+            )))
+        })
+    }
+
     /// Brokers below this version cannot report cordoned directories (KIP-1066).
     fn check_can_cordon(&self) -> Result<(), ApiError> {
         if self.image.features.metadata_version().is_cordoned_log_dirs_supported() {
@@ -271,7 +294,7 @@ impl<'a> Target<'a> {
             }
             ResourceType::TOPIC => {
                 names::validate(self.name)?;
-                dynamic::validate_topic(self.config, after)
+                dynamic::validate_topic_change(self.config, &self.current, after)
             }
             ResourceType::BROKER if self.name.is_empty() => Ok(()),
             ResourceType::BROKER => match self.name.parse::<NodeId>() {

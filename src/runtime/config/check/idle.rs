@@ -23,7 +23,7 @@ mod tests {
         let config = Config::combined([
             ("num.io.threads", "16"),
             ("queued.max.requests", "500"),
-            ("remote.log.reader.threads", "3"),
+            ("remote.log.storage.manager.class.path", "/opt/*"),
             ("metric.reporters", ""),
             ("group.classic.heartbeat.wait.max.ms", "2500"),
             ("listener.name.plaintext.ssl.provider", "X"),
@@ -34,7 +34,7 @@ mod tests {
                 "group.classic.heartbeat.wait.max.ms has no effect: heartbeats are answered at once",
                 "listener.name.plaintext.ssl.provider has no effect: TLS is a part of the program",
                 "num.io.threads has no effect: the program sees to its threads, buffers and queues itself",
-                "remote.log.reader.threads has no effect: there is no tiered storage",
+                "remote.log.storage.manager.class.path has no effect: tiered storage is a part of the program",
             ]
         );
     }

@@ -20,10 +20,7 @@ pub(super) fn check(config: &Config) -> Checked {
         let class = class.unwrap_or_default();
         demand(class.is_empty(), not_yet(key, class))?;
     }
-    demand(
-        !config.remote_log_storage_system_enable(),
-        not_yet("remote.log.storage.system.enable", "true"),
-    )
+    Ok(())
 }
 
 /// The mechanism by which brokers log in to each other must be one that their listener has.

@@ -69,8 +69,7 @@ fn unsupported_settings_are_refused_with_a_reason() {
         ),
         (
             "remote.log.storage.system.enable=true",
-            "remote.log.storage.system.enable=true asks for what is not there yet: \
-             leave remote.log.storage.system.enable out",
+            "remote.log.storage.system.enable=true needs remote.log.storage.manager.class.name",
         ),
     ] {
         assert_eq!(changed(changes).expect_err("refused"), says);

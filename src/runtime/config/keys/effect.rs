@@ -19,20 +19,16 @@ pub enum Effect {
 type Reasons = &'static [(&'static str, &'static [&'static str])];
 
 const NO_PLUG_INS: &str = "there are no plug-ins";
-const NO_TIERED_STORAGE: &str = "there is no tiered storage";
 
-const REFUSED: Reasons = &[
-    (
-        NO_PLUG_INS,
-        &[
-            "alter.config.policy.class.name",
-            "client.quota.callback.class",
-            "create.topic.policy.class.name",
-            "group.streams.topology.description.plugin.class",
-        ],
-    ),
-    (NO_TIERED_STORAGE, &["remote.log.storage.system.enable", "remote.storage.enable"]),
-];
+const REFUSED: Reasons = &[(
+    NO_PLUG_INS,
+    &[
+        "alter.config.policy.class.name",
+        "client.quota.callback.class",
+        "create.topic.policy.class.name",
+        "group.streams.topology.description.plugin.class",
+    ],
+)];
 
 const IDLE: Reasons = &[
     (NO_PLUG_INS, &["group.share.dlq.manager.class.name"]),
@@ -54,6 +50,8 @@ const IDLE: Reasons = &[
             "offsets.load.buffer.size",
             "producer.purgatory.purge.interval.requests",
             "queued.max.requests",
+            "remote.log.manager.follower.thread.pool.size",
+            "remote.log.manager.thread.pool.size",
             "share.coordinator.append.linger.ms",
             "share.coordinator.cached.buffer.max.bytes",
             "share.coordinator.load.buffer.size",
@@ -78,18 +76,18 @@ const IDLE: Reasons = &[
         ],
     ),
     (
-        NO_TIERED_STORAGE,
+        "tiered storage is a part of the program",
         &[
-            "follower.fetch.last.tiered.offset.enable",
-            "local.retention.bytes",
-            "local.retention.ms",
-            "log.local.retention.bytes",
-            "log.local.retention.ms",
-            "log.remote.copy.lag.bytes",
-            "log.remote.copy.lag.ms",
-            "remote.",
+            "remote.log.metadata.manager.class.name",
+            "remote.log.metadata.manager.class.path",
+            "remote.log.storage.manager.class.path",
         ],
     ),
+    (
+        "remote log metadata goes through the listener between brokers",
+        &["remote.log.metadata.manager.listener.name"],
+    ),
+    ("the settings of the store size its caches", &["remote.log.index.file.cache."]),
     (
         "metrics are counters, and the monitoring system makes rates of them",
         &[
@@ -234,7 +232,7 @@ mod tests {
         assert_eq!(group_effect("share.isolation.level"), Effect::Full);
         assert!(matches!(group_effect("streams.num.warmup.replicas"), Effect::Nothing(_)));
         assert_eq!(group_effect("errors.deadletterqueue.topic.name"), Effect::Full);
-        assert!(matches!(effect("remote.storage.enable"), Effect::Refused(_)));
+        assert!(matches!(effect("client.quota.callback.class"), Effect::Refused(_)));
     }
 
     /// The text of every source file that may use a setting. Files that only define, describe or check settings are

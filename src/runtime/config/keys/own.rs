@@ -34,6 +34,8 @@ pub static OWN: &[Key] = keys! {
         "How the node's own log is written: as text, or as a JSON object a line.";
     "metrics.prometheus.listener": String = "", Endpoint, Medium, ReadOnly,
         "Where monitoring is answered (GET /metrics, /status, /healthz, /readyz): host:port, or :port for every address. Empty: nowhere.";
+    "remote.log.orphan.sweep.interval.ms": Long = "86400000", AtLeast(-1), Low, ReadOnly,
+        "How often a leader looks for remains of unfinished copies in remote storage. -1: never.";
     "replica.page.cache.bytes": Long = "67108864", AtLeast(-1), Low, ClusterWide,
         "How many of its newest bytes a follower keeps in the page cache. -1: as many as the system likes, as in Kafka.";
     "sasl.oauthbearer.allowed.urls": List = "", List, Medium, PerBroker,

@@ -46,7 +46,7 @@ pub(super) const REMOTE: &[Key] = keys! {
     "remote.log.metadata.custom.metadata.max.bytes": Int = "128", AtLeast(0), Low, ReadOnly,
         "Most bytes that a storage plug-in may note about a segment.";
     "remote.log.metadata.manager.class.name": String = "org.apache.kafka.server.log.remote.metadata.storage.TopicBasedRemoteLogMetadataManager", NonEmpty, Medium, ReadOnly,
-        "Plug-in that keeps the books of remote storage.";
+        "Plug-in that keeps the remote log metadata.";
     "remote.log.metadata.manager.class.path": String = null, Any, Medium, ReadOnly,
         "Where that plug-in is found.";
     "remote.log.metadata.manager.impl.prefix": String = "rlmm.config.", NonEmpty, Medium, ReadOnly,
