@@ -152,7 +152,12 @@ pub fn read(files: &dyn Files, dir: &Path) -> Result<Epochs, Error> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Epochs::default()),
         Err(error) => return Err(Error::io(path.display())(error)),
     };
-    let entries = checkpoint::decode(&bytes, |words| match words {
+    decode(&bytes).map_err(|what| Error::Corrupt(format!("{}: {what}", path.display())))
+}
+
+/// The epochs in the content of a file. Error: a description of the damage.
+pub fn decode(bytes: &[u8]) -> Result<Epochs, String> {
+    let entries = checkpoint::decode(bytes, |words| match words {
         [epoch, start] => {
             Some(EpochEntry { epoch: epoch.parse().ok()?, start_offset: start.parse().ok()? })
         }
@@ -164,13 +169,14 @@ pub fn read(files: &dyn Files, dir: &Path) -> Result<Epochs, Error> {
         false => Err("it is cut short".to_owned()),
     };
     let mut epochs = Epochs::default();
-    for entry in entries.map_err(|what| Error::Corrupt(format!("{}: {what}", path.display())))? {
+    for entry in entries? {
         epochs.assign(entry.epoch, entry.start_offset);
     }
     Ok(epochs)
 }
 
-/// Writes the epochs into the directory `dir`, without a sync: a damaged file is rebuilt from the batches.
+/// Writes the epochs into the directory `dir`, without a sync: a damaged file is rebuilt from the batches, and
+/// from a copy if the log has any.
 pub fn write(files: &dyn Files, dir: &Path, epochs: &Epochs) -> Result<(), Error> {
     let path = dir.join(LEADER_EPOCHS);
     replace(files, &path, encode(epochs).as_bytes(), Durability::None)
@@ -184,7 +190,8 @@ pub(crate) fn write_new(files: &dyn Files, dir: &Path, epochs: &Epochs) -> Resul
         .map_err(Error::io(path.display()))
 }
 
-fn encode(epochs: &Epochs) -> String {
+/// The content of the file.
+pub(super) fn encode(epochs: &Epochs) -> String {
     let lines = epochs.entries.iter();
     checkpoint::encode(lines.map(|entry| format!("{} {}", entry.epoch, entry.start_offset)))
 }

@@ -15,7 +15,7 @@ impl Log {
         let first = match segments.iter().rfind(|segment| segment.size() > 0) {
             // Records that cannot be read may reach the end.
             Some(last) => last.read_next_offset().inspect(|_| last.close_file()).unwrap_or(end),
-            None => self.log_start_offset(),
+            None => self.local_start_offset(),
         };
         self.view.set_final_gap(if first < end { first..end } else { 0..0 });
     }

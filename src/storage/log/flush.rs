@@ -254,7 +254,16 @@ impl Log {
 
     /// The task that makes all closed segments durable; none if they are already.
     pub fn prepare_flush_sealed(&self) -> Result<Option<FlushTask>, Error> {
-        self.prepare_flush(self.active.segment.base_offset())
+        let base = self.active.segment.base_offset();
+        let task = self.prepare_flush(base)?;
+        // With `flush.messages` the records may have been synced before their segment was closed. It cannot leave the
+        // disk until the snapshot behind it is synced too.
+        let lacks_snapshot = self.view.is_tiered() && self.unsynced.snapshots.contains_key(&base);
+        match task {
+            None if lacks_snapshot && self.needs_rewriting() => Err(not_rewritten()),
+            None if lacks_snapshot => self.prepare_task(base, base).map(Some),
+            task => Ok(task),
+        }
     }
 
     /// Takes note of a task that has run. `now` is the time.

@@ -47,9 +47,12 @@
 //!
 //! ```text
 //! log start ≤ last stable offset ≤ high watermark ≤ log end         recovery point ≤ log end
+//! log start ≤ local start ≤ high watermark
 //! ```
 //!
 //! * *Log start* only moves forwards. It may be inside of a segment (DeleteRecords), or above the recovery point.
+//! * *Local start*: the first offset on the disk. It is above the log start only if copies in remote storage have the
+//!   records in between (`tiered`).
 //! * *High watermark*: decided by the owner. Only a truncation moves it back.
 //! * *Last stable offset*: the first offset of the oldest transaction without a committed marker.
 //! * *Recovery point*: all records below it are synced. A check after a crash begins there; it has no other meaning.
@@ -62,7 +65,7 @@
 //!
 //! # What is missing
 //!
-//! Tiered storage. Message formats 0 and 1, which Kafka 4 does not write either, but converts when it reads them.
+//! Message formats 0 and 1, which Kafka 4 does not write either, but converts when it reads them.
 
 // The file system: the disk, or memory with injected faults.
 pub mod files;
@@ -189,6 +192,12 @@ mod final_gap;
 
 // Deletes from the front: by time, by size, by request.
 pub mod retention;
+
+// The two starts of a log with copies in remote storage.
+mod tiered;
+
+// A closed segment, checked and ready to be copied.
+pub mod original;
 
 // Compaction.
 pub mod cleaner;

@@ -26,7 +26,7 @@ pub struct OpenOptions {
     pub reopened: bool,
     /// All records below this are synced.
     pub recovery_point: Offset,
-    /// The log start offset, if it is above the first segment's first offset.
+    /// The log start offset. That of a log without copies is raised to the first segment's first offset.
     pub log_start_offset: Offset,
     /// The high watermark in the checkpoint file.
     pub high_watermark: Offset,

@@ -89,7 +89,8 @@ pub(super) fn load(
     let (log_end_offset, producers) = loading.settle_start(recovered)?;
     let Loading { segments, mut snapshots, mut epochs, gap, .. } = loading;
     let first = segments.first().expect("settling leaves a segment").base_offset();
-    let log_start_offset = first.max(options.log_start_offset);
+    let has_copies = settings.tier.is_some() && !crate::faults::is_planted("start-raised-to-local");
+    let log_start_offset = options.log_start_offset.max(if has_copies { 0 } else { first });
     // Epochs and snapshots are written before the records are synced, and may be ahead of them.
     epochs.truncate_from_end(log_end_offset);
     epochs.truncate_from_start(log_start_offset);

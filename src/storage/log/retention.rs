@@ -8,6 +8,9 @@
 //! at the first segment that stays, so that the log has no holes. If the active segment is due as well, it is rolled
 //! first.
 //!
+//! While a log is copied to remote storage, the limits are `local.retention.…`, and they move the local start alone. A
+//! segment stays until a copy has it, however old it is. So the active one is only rolled, and deleted later.
+//!
 //! Kafka keeps uncommitted segments too (`deletionUpperBoundOffset`). The producers' snapshot at the beginning of a
 //! segment is deleted with it.
 
@@ -17,6 +20,7 @@ use std::sync::Arc;
 use super::Log;
 use super::files::remove_if_there;
 use super::segment::Segment;
+use super::settings::TierSettings;
 use super::writer::Deletion;
 use crate::error::{ApiError, Error, ErrorCode};
 use crate::types::{Millis, Offset};
@@ -52,7 +56,7 @@ impl Log {
 
     /// Moves the log start offset forwards, and adapts everything that depends on it. The next round deletes the
     /// segments below. After a crash before the next checkpoint the log starts at the old offset again.
-    fn advance_start(&mut self, offset: Offset) -> Result<(), Error> {
+    pub(super) fn advance_start(&mut self, offset: Offset) -> Result<(), Error> {
         if offset <= self.log_start_offset() {
             return Ok(());
         }
@@ -99,15 +103,30 @@ impl Log {
         self.delete_front(now, &mut done, |_, next| {
             Ok(next.is_some_and(|next| next.base_offset() <= start))
         })?;
-        if self.settings.delete {
-            self.delete_by_size(now, &mut done)?;
-            self.delete_by_time(now, &mut done)?;
-        }
+        let (bytes, ms) = match self.copying() {
+            Some(tier) => (tier.local_retention_bytes, tier.local_retention_ms),
+            None if self.settings.delete => {
+                (self.settings.retention_bytes, self.settings.retention_ms)
+            }
+            None => return Ok(done),
+        };
+        self.delete_by_size(bytes, now, &mut done)?;
+        self.delete_by_time(ms, now, &mut done)?;
         Ok(done)
     }
 
-    fn delete_by_size(&mut self, now: Millis, done: &mut Retained) -> Result<(), Error> {
-        let Ok(limit) = u64::try_from(self.settings.retention_bytes) else { return Ok(()) };
+    /// The settings of a log whose segments are being copied.
+    fn copying(&self) -> Option<TierSettings> {
+        self.settings.tier.filter(|tier| tier.is_copying)
+    }
+
+    fn delete_by_size(
+        &mut self,
+        limit: i64,
+        now: Millis,
+        done: &mut Retained,
+    ) -> Result<(), Error> {
+        let Ok(limit) = u64::try_from(limit) else { return Ok(()) };
         // A segment is only removed if the rest still has `retention.bytes`.
         let Some(mut excess) = self.size().checked_sub(limit) else { return Ok(()) };
         self.delete_front(now, done, |segment, _| {
@@ -117,8 +136,12 @@ impl Log {
         })
     }
 
-    fn delete_by_time(&mut self, now: Millis, done: &mut Retained) -> Result<(), Error> {
-        let limit = self.settings.retention_ms;
+    fn delete_by_time(
+        &mut self,
+        limit: Millis,
+        now: Millis,
+        done: &mut Retained,
+    ) -> Result<(), Error> {
         if limit < 0 {
             return Ok(());
         }
@@ -146,17 +169,27 @@ impl Log {
             }
             count += 1;
         }
-        if count == 0 {
-            return Ok(());
+        let (is_copying, is_active_due) =
+            (self.copying().is_some(), count > 0 && count == segments.len());
+        if is_copying {
+            let start = self.log_start_offset();
+            let ends = segments.iter().skip(1).take(count).map(|next| next.base_offset());
+            count = ends.take_while(|end| *end <= start || self.is_copied_up_to(*end)).count();
         }
-        if count == segments.len() {
+        // While older segments wait for their copies, more closed ones would only be more small objects.
+        if is_active_due && count + 1 >= segments.len() {
             match self.roll(None, now) {
                 Ok(()) => segments = self.view.segments().to_vec(),
                 // A new segment cannot be created on a full disk, but deleting makes room: all but the last are
                 // removed.
-                Err(error) if count > 1 && error.is_disk_full() => count -= 1,
+                Err(error) if segments.len() > 1 && error.is_disk_full() => {
+                    count = segments.len() - 1
+                }
                 Err(error) => return Err(error),
             }
+        }
+        if count == 0 {
+            return Ok(());
         }
         let kept = segments.split_off(count);
         let start = kept.first().map_or(self.log_end_offset(), |first| first.base_offset());
@@ -166,7 +199,9 @@ impl Log {
             self.topic_partition
         );
         // Before the segments are removed: a reader at an old offset gets an error instead of a missing file.
-        self.advance_start(start)?;
+        if !is_copying {
+            self.advance_start(start)?;
+        }
         self.view.set_segments(kept);
         done.segments += segments.len();
         done.bytes += segments.iter().map(|segment| segment.size()).sum::<u64>();

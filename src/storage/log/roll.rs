@@ -63,7 +63,8 @@ impl Log {
             created => created?,
         };
         let mut segments = self.view.segments().to_vec();
-        if old.size() == 0 {
+        // The first segment of a tiered log stays: the offsets before it count as copied.
+        if old.size() == 0 && (segments.len() > 1 || !self.view.is_tiered()) {
             segments.pop();
             // Only now, because appends need a segment at any time.
             if let Err(error) = self.give_up(std::slice::from_ref(&old), now) {

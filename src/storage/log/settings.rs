@@ -56,6 +56,19 @@ pub struct LogSettings {
     /// Whether `encryption.key` says that new segments are not encrypted. If it is only missing, an encrypted log stays
     /// encrypted.
     pub encryption_off: bool,
+    /// Some if the topic has `remote.storage.enable`: the log may then start before its first segment.
+    pub tier: Option<TierSettings>,
+}
+
+/// The settings of a log with copies in remote storage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TierSettings {
+    /// Whether new segments are copied. Otherwise `retention.…` deletes them, and all copies before them (KIP-950).
+    pub is_copying: bool,
+    /// `local.retention.ms`, resolved: copied records that are older leave the disk.
+    pub local_retention_ms: Millis,
+    /// `local.retention.bytes`, resolved: copied segments beyond that many bytes leave the disk.
+    pub local_retention_bytes: i64,
 }
 
 impl Default for LogSettings {
@@ -84,6 +97,7 @@ impl Default for LogSettings {
             producer_id_expiration_ms: DAY_MS,
             encryption_key: None,
             encryption_off: false,
+            tier: None,
         }
     }
 }

@@ -11,17 +11,30 @@
 
 use std::sync::Arc;
 
-use super::files::remove_if_there;
-use super::producers::Producers;
+use super::epochs::Epochs;
+use super::files::{Durability, remove_if_there, replace};
+use super::producers::{ProducerEntry, Producers, snapshot};
 use super::rebuild::rebuild_producers;
 use super::segment::Segment;
 use super::{Log, names};
 use crate::error::Error;
 use crate::types::{Millis, Offset};
 
+/// The state of a log that begins anew.
+pub(super) struct Beginning {
+    /// The log start offset; below `offset` if copies have the records in between.
+    pub(super) log_start: Offset,
+    /// The offset of the next record.
+    pub(super) offset: Offset,
+    pub(super) epochs: Epochs,
+    /// The producers of the records in copies.
+    pub(super) producers: Option<Vec<(i64, ProducerEntry)>>,
+}
+
 impl Log {
     /// Cuts the log so that it ends at `offset`. The batch with that offset is removed, and all behind it. False if
-    /// there was nothing to cut.
+    /// there was nothing to cut. A tiered log that is cut below its first segment begins anew at its log start, because
+    /// it cannot know the producers at `offset`.
     pub fn truncate_to(&mut self, offset: Offset, now: Millis) -> Result<bool, Error> {
         self.check_usable()?;
         if offset >= self.log_end_offset() {
@@ -36,7 +49,8 @@ impl Log {
         self.forbid_replacing()?;
         let mut segments = self.view.segments().to_vec();
         if segments.first().is_some_and(|first| first.base_offset() > offset) {
-            self.truncate_fully_and_start_at(offset, now)?;
+            let start = if self.view.is_tiered() { self.log_start_offset() } else { offset };
+            self.truncate_fully_and_start_at(offset.min(start), now)?;
             return Ok(true);
         }
         let kept = segments.partition_point(|segment| segment.base_offset() <= offset);
@@ -107,6 +121,8 @@ impl Log {
     fn reload(&mut self, offset: Offset, producers: Producers) -> Result<(), Error> {
         self.truncations += 1;
         self.gap = self.gap.filter(|gap| *gap < offset);
+        let copied = self.view.highest_remote_offset();
+        self.view.set_highest_remote_offset(copied.map(|last| last.min(offset - 1)));
         self.view.set_recovery_point(self.recovery_point().min(offset));
         if self.change_epochs(|epochs| epochs.truncate_from_end(offset)) {
             self.store_epochs()?;
@@ -130,9 +146,14 @@ impl Log {
         offset: Offset,
         now: Millis,
     ) -> Result<(), Error> {
+        let epochs = Epochs::default();
+        self.begin_anew(Beginning { log_start: offset, offset, epochs, producers: None }, now)
+    }
+
+    pub(super) fn begin_anew(&mut self, beginning: Beginning, now: Millis) -> Result<(), Error> {
         self.check_usable()?;
         self.forbid_replacing()?;
-        let begun = self.begin_at(offset, now);
+        let begun = self.begin_at(beginning, now);
         if begun.is_err() {
             // The old segments may be removed without there being a new one.
             self.fail();
@@ -141,8 +162,14 @@ impl Log {
         begun
     }
 
-    fn begin_at(&mut self, offset: Offset, now: Millis) -> Result<(), Error> {
-        let gone = self.view.segments();
+    fn begin_at(&mut self, beginning: Beginning, now: Millis) -> Result<(), Error> {
+        let Beginning { log_start, offset, epochs, producers } = beginning;
+        let mut gone = self.view.segments().to_vec();
+        if self.view.is_tiered() {
+            // After a crash in between, the offsets before the first segment would count as copied.
+            gone.reverse();
+        }
+        self.view.set_highest_remote_offset(None);
         self.give_up(&gone, now)?;
         for left in std::mem::take(&mut self.snapshots) {
             remove_if_there(
@@ -150,17 +177,27 @@ impl Log {
                 &self.dir().join(names::file(left, names::SNAPSHOT)),
             )?;
         }
+        self.producers.clear();
+        if let Some(producers) = producers {
+            // Before the segment, which must not exist without it. Without the segment, the next start removes it.
+            producers.into_iter().for_each(|(id, entry)| self.producers.load(id, entry));
+            let path = self.dir().join(names::file(offset, names::SNAPSHOT));
+            let bytes = snapshot::encode(self.producers.active());
+            replace(&*self.place.files, &path, &bytes, Durability::Content)?;
+            self.snapshots.insert(offset);
+            // The old epochs must not pass for those of the copies.
+            super::epochs::write(&*self.place.files, &self.dir(), &epochs)?;
+        }
         let segment = Segment::create(&self.place, offset)?;
         self.begin_active(segment.clone(), now);
         self.view.set_segments(vec![segment]);
-        self.view.set_log_start_offset(offset);
+        self.view.set_log_start_offset(log_start);
         self.publish_end(offset);
         self.truncations += 1;
         self.gap = None;
         self.view.set_final_gap(0..0);
         self.view.set_recovery_point(self.recovery_point().min(offset));
-        self.producers.clear();
-        self.change_epochs(|epochs| epochs.clear());
+        self.change_epochs(|known| *known = epochs);
         self.store_epochs()?;
         self.publish_all(self.view.high_watermark());
         Ok(self.place.files.fsync_dir(&self.dir())?)

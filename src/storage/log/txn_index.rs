@@ -165,7 +165,8 @@ impl State {
     }
 }
 
-fn encode(entries: &[AbortedTxn]) -> Vec<u8> {
+/// The content of a file with these entries.
+pub(super) fn encode(entries: &[AbortedTxn]) -> Vec<u8> {
     entries.iter().flat_map(AbortedTxn::encode).collect()
 }
 

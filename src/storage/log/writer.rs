@@ -121,7 +121,9 @@ impl Log {
         let latest_epoch = loaded.epochs.latest().map_or(NONE, |entry| entry.epoch);
         let unsynced = doubtful(&loaded, options);
         view.change_epochs(|epochs| *epochs = loaded.epochs);
+        view.set_highest_remote_offset(None);
         view.set_log_start_offset(loaded.log_start_offset);
+        view.set_tiered(settings.tier.is_some());
         view.begin(loaded.segments, end);
         view.set_recovery_point(loaded.recovery_point);
         view.set_cold_end(loaded.log_end_offset);
@@ -230,7 +232,7 @@ impl Log {
 
     /// Has a follower copy everything from `offset` on again, as if records were missing there.
     pub fn recopy_from(&mut self, offset: Offset) {
-        let offset = self.gap.map_or(offset, |gap| gap.min(offset)).max(self.log_start_offset());
+        let offset = self.gap.map_or(offset, |gap| gap.min(offset)).max(self.local_start_offset());
         self.gap = (offset < self.log_end_offset()).then_some(offset);
     }
 
@@ -247,6 +249,7 @@ impl Log {
     /// Changes the settings.
     pub fn update_config(&mut self, settings: Arc<LogSettings>) {
         self.settings = settings;
+        self.apply_tier();
         self.active.jitter_ms = self.jitter();
     }
 
@@ -288,8 +291,8 @@ impl Log {
 
     /// Moves the high watermark, at most to the log end offset, and the last stable offset with it.
     pub fn set_high_watermark(&mut self, offset: Offset) {
-        // The offset of a checkpoint may be below the log's start, or above its end after a crash.
-        let offset = offset.clamp(self.log_start_offset(), self.log_end_offset());
+        // The offset of a checkpoint may be below the local start, or above the log's end after a crash.
+        let offset = offset.clamp(self.local_start_offset(), self.log_end_offset());
         self.producers.high_watermark_moved(offset);
         // With this order the last stable offset changes once.
         self.view.set_high_watermark(offset);
@@ -396,12 +399,14 @@ impl Log {
 
     /// Checks the invariants of a log between two calls; all of them in debug builds.
     pub(super) fn assert_sound(&self) {
-        let (start, end) = (self.log_start_offset(), self.log_end_offset());
+        let (start, end) = (self.local_start_offset(), self.log_end_offset());
         assert!(start <= end, "{}: begins at {start} and ends at {end}", self.topic_partition);
         if cfg!(debug_assertions) && !self.failed {
             let view = &self.view;
             let (committed, stable) = (view.high_watermark(), view.last_stable_offset());
             assert!(stable <= committed && committed <= end, "{stable} <= {committed} <= {end}");
+            assert!(self.log_start_offset() <= start, "the local start is before the log start");
+            assert!(!view.is_tiered() || start <= committed, "uncommitted records are gone");
             assert!(self.recovery_point() <= end, "on the disk is more than there is");
             let segments = view.segments();
             let in_order =

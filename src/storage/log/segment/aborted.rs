@@ -63,7 +63,11 @@ impl Segment {
 
     /// The content of a file beside the records at `log`. None if it does not exist, and was not just renamed with the
     /// records or their directory.
-    fn read_beside(&self, log: &Path, path: &Path) -> io::Result<Option<Vec<u8>>> {
+    pub(in crate::log) fn read_beside(
+        &self,
+        log: &Path,
+        path: &Path,
+    ) -> io::Result<Option<Vec<u8>>> {
         match self.place.files.read(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 self.place.files.len(log)?;
@@ -74,7 +78,7 @@ impl Segment {
     }
 
     /// The producers at the beginning of the segment; none if its snapshot is missing or damaged.
-    fn first_producers(&self) -> io::Result<Option<Producers>> {
+    pub(in crate::log) fn first_producers(&self) -> io::Result<Option<Producers>> {
         let log = self.path(names::LOG);
         let path = log.with_file_name(names::file(self.base_offset, names::SNAPSHOT));
         let known = self.read_beside(&log, &path)?.and_then(|bytes| snapshot::decode(&bytes).ok());

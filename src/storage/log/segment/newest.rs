@@ -108,7 +108,7 @@ impl Segment {
     }
 
     /// The newest timestamp, or the time of the file's last change if no record has one.
-    pub(crate) fn newest_or_modified(&self) -> Result<Millis, Error> {
+    pub fn newest_or_modified(&self) -> Result<Millis, Error> {
         match self.newest()?.timestamp {
             NO_TIMESTAMP => Ok(self.place.files.modified(&self.path(names::LOG))?),
             timestamp => Ok(timestamp),

@@ -12,7 +12,7 @@ type Read = (BatchHeader, Option<bool>);
 
 fn read(log: &Log) -> Option<Vec<Read>> {
     let mut batches = Vec::new();
-    let mut next = log.log_start_offset();
+    let mut next = log.local_start_offset();
     while next < log.log_end_offset() {
         let data = log.view().read(next, usize::MAX, true, Offset::MAX).ok()?;
         let bytes = data.to_vec().ok()?;
@@ -47,7 +47,7 @@ fn truth(batches: &[Read]) -> (HashSet<Offset>, Option<Offset>) {
 
 /// The batches below `stable` that a client keeps, given the aborted transactions.
 fn seen(batches: &[Read], log: &Log, stable: Offset) -> HashSet<Offset> {
-    let from = log.log_start_offset();
+    let from = log.local_start_offset();
     let mut aborted = log.view().aborted_transactions(from, stable).unwrap();
     aborted.sort_by_key(|txn| std::cmp::Reverse(txn.first_offset));
     let (mut skipped, mut seen) = (HashMap::<i64, ()>::new(), HashSet::new());
@@ -73,7 +73,7 @@ pub(super) fn check(log: &Log, what: &str) {
     let stable = log.view().last_stable_offset();
     let truly_stable = open.unwrap_or_else(|| log.log_end_offset());
     assert!(stable <= truly_stable, "{what}: stable up to {stable}, not {truly_stable}");
-    if log.log_start_offset() == 0 {
+    if log.local_start_offset() == 0 {
         assert_eq!(stable, truly_stable, "{what}");
     }
     let counts: HashSet<_> = counts.into_iter().filter(|offset| *offset < stable).collect();

@@ -5,7 +5,7 @@
 //! cases the log has only whole batches that were appended to it, in order; the producers match them; and the log can
 //! be written to.
 
-use super::model::{Ever, Model, Process, Written, read_until};
+use super::model::{Ever, IS_TIERED, Model, Process, Written, read_until};
 use super::*;
 use crate::random::Random;
 
@@ -15,6 +15,8 @@ struct Tally {
     deaths: usize,
     errors: usize,
     damages: usize,
+    /// The steps after which records were in copies alone.
+    remote: usize,
 }
 
 /// A new process opens the remains, checks them and continues.
@@ -119,6 +121,9 @@ fn run(seed: u64, (from, steps): (usize, usize), every: usize, deaths: bool) -> 
                 files.take_deaths();
             }
         }
+        let log = &process.log;
+        tally.remote +=
+            usize::from(step >= from && log.log_start_offset() < log.local_start_offset());
         if breaks {
             check_damage(&files, &ever, &mut random, &what);
             tally.damages += 1;
@@ -248,6 +253,15 @@ fn every_death_of_an_encrypted_log_is_recovered_from() {
 }
 
 #[test]
+fn every_death_of_a_tiered_log_is_recovered_from() {
+    IS_TIERED.set(true);
+    let tally = run(3, (50, 90), 0, true);
+    assert!(tally.deaths > 100 && tally.remote > 0, "{tally:?}");
+    errors_lose_nothing();
+    IS_TIERED.set(false);
+}
+
+#[test]
 fn errors_full_disks_and_damage_lose_nothing_that_was_answered() {
     errors_lose_nothing();
 }
@@ -266,6 +280,7 @@ fn errors_lose_nothing() {
                 deaths: all.deaths + one.deaths,
                 errors: all.errors + one.errors,
                 damages: all.damages + one.damages,
+                remote: all.remote + one.remote,
             }
         });
     assert!(tally.errors > 10 && tally.damages > 40, "{tally:?}");
@@ -283,6 +298,7 @@ fn every_death_of_a_long_script_is_recovered_from() {
             for (every, key) in [(0, None), (8, None), (0, Some("one")), (8, Some("one"))] {
                 scope.spawn(move || {
                     encrypt(key);
+                    IS_TIERED.set(seed % 2 == 0);
                     let tally = run(seed, (from, steps), every, true);
                     println!("seed {seed}, {}, key {key:?}: {tally:?}", kind(every));
                 });

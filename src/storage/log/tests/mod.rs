@@ -31,6 +31,7 @@ mod manager;
 mod model;
 mod shortage;
 mod stable;
+mod tiered;
 mod transactions;
 
 pub(super) const NOW: Millis = 1_700_000_000_000;

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use super::super::cache::Limits;
 use super::super::checkpoint;
 use super::super::manager::LogManager;
+use super::super::settings::TierSettings;
 use super::super::view::PartitionView;
 use super::*;
 use crate::random::Random;
@@ -19,7 +20,12 @@ pub(super) struct Model {
     pub(super) batches: Vec<Written>,
     /// The batches that the step appends.
     pub(super) pending: Vec<Written>,
+    /// The local start.
     pub(super) start: Offset,
+    /// The highest offset that the log start was asked to move to.
+    deleted: Offset,
+    /// Copies have the records below this.
+    copied: Offset,
     pub(super) end: Offset,
     /// All records below this are synced.
     pub(super) synced: Offset,
@@ -39,8 +45,19 @@ pub(super) struct Model {
 /// All batches that were ever appended.
 pub(super) type Ever = HashSet<Written>;
 
+thread_local! {
+    /// Whether the logs of this thread's test have copies in remote storage.
+    pub(super) static IS_TIERED: Cell<bool> = const { Cell::new(false) };
+}
+
 pub(super) fn settings() -> LogSettings {
+    let tier = TierSettings {
+        is_copying: true,
+        local_retention_ms: 50_000_000,
+        local_retention_bytes: 1_500,
+    };
     LogSettings {
+        tier: IS_TIERED.get().then_some(tier),
         segment_bytes: 1_200,
         index_interval_bytes: 150,
         retention_ms: 50_000_000,
@@ -168,7 +185,7 @@ impl Model {
     }
 
     fn truncate(&mut self, process: &mut Process, random: &mut Random) -> Result<(), Error> {
-        let lowest = self.start.max(self.synced);
+        let lowest = self.start.max(self.synced).max(self.copied);
         let bases = self.batches.iter().map(|batch| batch.0);
         let candidates: Vec<_> = bases.filter(|base| *base >= lowest).collect();
         if candidates.is_empty() {
@@ -193,18 +210,24 @@ impl Model {
 
     fn delete(&mut self, log: &mut Log, random: &mut Random) -> Result<(), Error> {
         let to = self.start + random.below((self.end - self.start) as usize / 4 + 1) as i64;
-        self.starting = self.end;
+        (self.starting, self.deleted) = (self.end, self.deleted.max(to));
         log.delete_records(to)?;
-        self.start = log.log_start_offset();
+        self.start = log.local_start_offset();
         Ok(())
     }
 
     /// Deletes by size, and now and then everything by time.
     fn retain(&mut self, log: &mut Log, random: &mut Random) -> Result<(), Error> {
         self.starting = self.end;
+        if IS_TIERED.get() {
+            // The segments of the leader that has made the copies may end anywhere.
+            let stable = log.view().last_stable_offset();
+            self.copied = self.copied.max(stable - random.below(8) as Offset).min(self.end);
+            log.set_highest_remote_offset(self.copied - 1);
+        }
         let much_later = i64::from(random.below(8) == 0);
         log.retention(NOW + much_later * 100_000_000)?;
-        self.start = log.log_start_offset();
+        self.start = log.local_start_offset();
         Ok(())
     }
 
@@ -230,14 +253,16 @@ impl Model {
         process.log.close(NOW)?;
         self.synced = self.end;
         self.start_synced = process.checkpoint(files)?;
-        if self.start_synced < self.start {
+        let log_start = process.log.log_start_offset();
+        if self.start_synced < log_start {
             return Err(Error::Io(std::io::ErrorKind::StorageFull.into()));
         }
         process.manager.closed(0, &at(), process.log.offsets());
         process.manager.clean_shutdown(1);
         *process = Process::start(files)?;
         assert_eq!(process.log.log_end_offset(), self.end);
-        assert_eq!(process.log.log_start_offset(), self.start);
+        assert_eq!(process.log.log_start_offset(), log_start);
+        assert_eq!(process.log.local_start_offset(), self.start);
         self.take_sequences(&process.log);
         Ok(())
     }
@@ -259,6 +284,7 @@ impl Model {
             31..33 => self.truncate(process, random),
             33 => self.delete(log, random),
             34 | 35 => self.retain(log, random),
+            39 if IS_TIERED.get() => self.retain(log, random),
             36 | 37 => {
                 self.start_synced = process.checkpoint(files)?;
                 Ok(())
@@ -286,6 +312,8 @@ impl Model {
             pending: appended.to_vec(),
             cutting: step.cutting,
             starting: step.starting,
+            deleted: step.deleted,
+            copied: step.copied,
             ..self.clone()
         }
     }
@@ -293,7 +321,7 @@ impl Model {
     /// Continues with the batches that were found after a crash.
     pub(super) fn adopt(&mut self, log: &Log, found: &[Written], synced: Offset) {
         self.batches = found.to_vec();
-        (self.start, self.end) = (log.log_start_offset(), log.log_end_offset());
+        (self.start, self.end) = (log.local_start_offset(), log.log_end_offset());
         self.synced = synced.min(self.end);
         self.start_synced = self.start_synced.min(self.start);
         self.epoch += 1;
@@ -312,7 +340,15 @@ impl Model {
         let found = read_all(log, what);
         assert!(found.iter().all(|batch| ever.contains(batch)), "{what}: unknown batches");
         assert!(found.windows(2).all(|pair| pair[0].1 < pair[1].0), "{what}: out of order");
-        let start = log.log_start_offset();
+        let start = log.local_start_offset();
+        if IS_TIERED.get() {
+            assert!(log.log_start_offset() <= self.deleted, "{what}: copies are given up");
+            assert!(
+                start <= self.copied.max(self.deleted),
+                "{what}: records without a copy are gone"
+            );
+            assert!(start <= log.view().high_watermark(), "{what}");
+        }
         assert!(
             start >= self.start_synced && start <= self.starting.max(self.start),
             "{what}: starts at {start}, not from {} to {}",
@@ -357,7 +393,7 @@ pub(super) fn read_all(log: &Log, what: &str) -> Vec<Written> {
 /// All batches that can be read before an error.
 pub(super) fn read_until(log: &Log) -> (Vec<Written>, Option<Error>) {
     let mut written = Vec::new();
-    let mut next = log.log_start_offset();
+    let mut next = log.local_start_offset();
     while next < log.log_end_offset() {
         let data = match log.view().read(next, 500, true, Offset::MAX) {
             Ok(data) => data,
@@ -382,7 +418,7 @@ pub(super) fn read_until(log: &Log) -> (Vec<Written>, Option<Error>) {
 
 /// Checks that the producers match the batches. Producers without batches may be known too.
 fn check_producers(log: &Log, what: &str) {
-    let mut next = log.log_start_offset();
+    let mut next = log.local_start_offset();
     let mut last = HashMap::new();
     while next < log.log_end_offset() {
         let data = log.view().read(next, usize::MAX, true, Offset::MAX).unwrap();

@@ -94,6 +94,12 @@ fn pack(leader: bool, epoch: LeaderEpoch) -> i64 {
 pub struct PartitionView {
     topic_partition: TopicPartition,
     log_start_offset: AtomicI64,
+    /// The offset in the name of the first segment.
+    first_base_offset: AtomicI64,
+    /// Whether records before the first segment may be in copies.
+    is_tiered: AtomicBool,
+    /// See [`PartitionView::highest_remote_offset`]; `i64::MIN` while it is unknown.
+    highest_remote_offset: AtomicI64,
     high_watermark: AtomicI64,
     /// The first offset that is not stable; `i64::MAX` if all are.
     first_unstable_offset: AtomicI64,
@@ -121,6 +127,9 @@ impl PartitionView {
         Arc::new(Self {
             topic_partition,
             log_start_offset: AtomicI64::new(0),
+            first_base_offset: AtomicI64::new(0),
+            is_tiered: AtomicBool::new(false),
+            highest_remote_offset: AtomicI64::new(Offset::MIN),
             high_watermark: AtomicI64::new(0),
             first_unstable_offset: AtomicI64::new(Offset::MAX),
             log_end_offset: AtomicI64::new(0),
@@ -146,6 +155,32 @@ impl PartitionView {
     /// The first offset that may be read.
     pub fn log_start_offset(&self) -> Offset {
         self.log_start_offset.load(Ordering::SeqCst)
+    }
+
+    /// The first offset that may be read from the disk. Those from the log start up to here are in copies alone.
+    pub fn local_start_offset(&self) -> Offset {
+        let first =
+            if self.is_tiered() { self.first_base_offset.load(Ordering::SeqCst) } else { 0 };
+        first.max(self.log_start_offset())
+    }
+
+    /// Whether the log has `remote.storage.enable`.
+    pub fn is_tiered(&self) -> bool {
+        self.is_tiered.load(Ordering::SeqCst)
+    }
+
+    pub(in crate::log) fn set_tiered(&self, is_tiered: bool) {
+        self.is_tiered.store(is_tiered, Ordering::SeqCst);
+    }
+
+    /// The last offset that copies have; −1 if they have none. None until the log was compared with the remote log
+    /// metadata.
+    pub fn highest_remote_offset(&self) -> Option<Offset> {
+        Some(self.highest_remote_offset.load(Ordering::SeqCst)).filter(|last| *last != Offset::MIN)
+    }
+
+    pub(in crate::log) fn set_highest_remote_offset(&self, offset: Option<Offset>) {
+        self.highest_remote_offset.store(offset.unwrap_or(Offset::MIN), Ordering::SeqCst);
     }
 
     /// The offset behind the last committed record.
@@ -340,13 +375,15 @@ impl PartitionView {
         let mut ends = self.ends.lock();
         *ends = Ends { now: end, ..Ends::default() };
         self.set_final_gap(0..0);
-        self.segments.store(Arc::new(segments));
+        self.set_segments(segments);
         self.log_end_offset.store(end.offset, Ordering::SeqCst);
         drop(ends);
         self.waiters.moved(Watch::LogEnd, end.offset);
     }
 
     pub(in crate::log) fn set_segments(&self, segments: Vec<Arc<Segment>>) {
+        let first = segments.first().map_or(0, |first| first.base_offset());
+        self.first_base_offset.store(first, Ordering::SeqCst);
         self.segments.store(Arc::new(segments));
     }
 
@@ -355,7 +392,7 @@ impl PartitionView {
     pub(in crate::log) fn replace_segments(&self, segments: Vec<Arc<Segment>>) {
         let mut ends = self.ends.lock();
         ends.before.clear();
-        self.segments.store(Arc::new(segments));
+        self.set_segments(segments);
     }
 
     pub(in crate::log) fn change_epochs<R>(&self, change: impl FnOnce(&mut Epochs) -> R) -> R {

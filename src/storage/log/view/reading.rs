@@ -187,7 +187,7 @@ impl FetchData {
 impl PartitionView {
     /// Reads whole batches from the one with `start_offset` on: at most `max_bytes`, and none at or behind
     /// `up_to_offset`. With `min_one_message` the first batch is included whatever its size. Errors:
-    /// `OFFSET_OUT_OF_RANGE`, `Io`, `Corrupt`.
+    /// `OFFSET_OUT_OF_RANGE`, `OFFSET_MOVED_TO_TIERED_STORAGE` below the local start, `Io`, `Corrupt`.
     pub fn read(
         &self,
         start_offset: Offset,
@@ -202,8 +202,13 @@ impl PartitionView {
         // Under the lock on `ends`, because the cleaner and an opening of the log change both at once.
         let segments = self.segments.load();
         drop(ends);
+        // Before the log start, which passes the copies first when they are given up.
+        let is_tiered = self.is_tiered();
         if start_offset < self.log_start_offset() || start_offset > end.offset {
             return Err(self.out_of_range(start_offset, end.offset));
+        }
+        if is_tiered && segments.first().is_some_and(|first| start_offset < first.base_offset()) {
+            return Err(ApiError::from(ErrorCode::OffsetMovedToTieredStorage).into());
         }
         let mut data = FetchData {
             slices: Vec::new(),
