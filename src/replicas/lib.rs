@@ -2,6 +2,7 @@
 
 use vltava_cluster::metadata;
 use vltava_network::{client, transport};
+use vltava_objects::archive;
 #[cfg(test)]
 use vltava_protocol::random;
 use vltava_protocol::{clock, error, java, types, wire};
@@ -9,6 +10,9 @@ use vltava_runtime::{blocking, config, faults, metrics, supervision};
 use vltava_storage::log;
 #[cfg(test)]
 use vltava_testing as testing;
+
+// The copies of segments in remote storage, as the remote log metadata lists them.
+pub mod remote_log;
 
 // The replicas of this node: one actor writes each, and a manager creates and removes them.
 pub mod partition;

@@ -14,7 +14,13 @@ impl PartitionManager {
     pub(super) fn settings_of(&mut self, image: &Image, topic: &str) -> ReplicaSettings {
         let overrides = image.configs.topic(topic).map(|overrides| &**overrides);
         let settings = self.settings.of(&self.spec.config.load(), overrides);
-        settings.or_encrypted_with(own_settings::former_master_key(image, topic))
+        let settings = settings
+            .or_encrypted_with(own_settings::former_master_key(image, topic))
+            .for_topic(topic);
+        if settings.log.tier.is_some() && self.spec.table.tier().is_none() {
+            self.settings.warn_of_missing_tier(topic);
+        }
+        settings
     }
 
     /// Gives the replicas their new settings. There are few configurations beside topics, and they rarely change, so

@@ -220,10 +220,10 @@ fn clear_away(logs: &LogManager, moving: &Move) -> Result<(), Error> {
 /// Whether the last batch of the copy is in the log at the same offset.
 fn is_part(log: &Log, source: &PartitionView) -> Result<bool, Error> {
     let end = log.log_end_offset();
-    if end == log.log_start_offset() {
+    if end == log.local_start_offset() {
         return Ok(true);
     }
-    if end > source.log_end_offset() || end <= source.log_start_offset() {
+    if end > source.log_end_offset() || end <= source.local_start_offset() {
         return Ok(false);
     }
     let last = |view: &PartitionView| -> Result<Vec<u8>, Error> {
@@ -259,8 +259,8 @@ fn append(
     now: Millis,
 ) -> Result<usize, Error> {
     let start = source.log_start_offset();
-    if log.log_end_offset() < start {
-        log.truncate_fully_and_start_at(start, now)?;
+    if log.log_end_offset() < source.local_start_offset() {
+        log.begin_like(source, now)?;
     }
     log.encrypt_like(source)?;
     let from = log.log_end_offset();

@@ -203,6 +203,11 @@ impl Replica {
         self.settings.load()
     }
 
+    /// Whether the topic has `remote.storage.enable`, whether or not this node has tiered storage.
+    pub fn is_tiered(&self) -> bool {
+        self.settings().log.tier.is_some()
+    }
+
     /// The topic's metrics.
     pub const fn traffic(&self) -> &Arc<TopicCounts> {
         &self.traffic

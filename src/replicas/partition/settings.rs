@@ -3,14 +3,15 @@
 //! The same settings have two types: [`LogConfig`] has all keys of a topic in Kafka's types, `LogSettings` those that
 //! the log needs. The `log` module knows nothing about configurations.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Once};
 
 use super::machine::Limits;
 use crate::config::{Compression, Config, LogConfig, TimestampType};
-use crate::log::settings::LogSettings;
+use crate::log::settings::{LogSettings, TierSettings};
 use crate::metadata::own_settings::NO_MASTER_KEY;
-use crate::types::{Millis, PartitionId};
+use crate::remote_log::{REMOTE_LOG_TOPIC, SYSTEM_IS_OFF};
+use crate::types::{Millis, PartitionId, is_internal_topic};
 use crate::wire::compression::{self, Codec};
 use crate::wire::records;
 
@@ -48,6 +49,21 @@ impl ReplicaSettings {
         Self { log: Arc::new(log), ..self }
     }
 
+    /// The same for the topic `topic`: internal ones are never tiered.
+    pub(super) fn for_topic(self, topic: &str) -> Self {
+        let log = match topic {
+            // Segments leave the disk because of these records. A power failure must not take them back.
+            REMOTE_LOG_TOPIC => {
+                LogSettings { tier: None, flush_messages: 1, ..(*self.log).clone() }
+            }
+            _ if self.log.tier.is_some() && is_internal_topic(topic) => {
+                LogSettings { tier: None, ..(*self.log).clone() }
+            }
+            _ => return self,
+        };
+        Self { log: Arc::new(log), ..self }
+    }
+
     /// The limits for a producer's records.
     pub fn check_options<'a>(
         &self,
@@ -81,9 +97,18 @@ impl ReplicaSettings {
 pub struct TopicSettings {
     /// The settings of all topics without own ones, which are most, and the broker configuration that they come from.
     plain: Option<(Arc<Config>, ReplicaSettings)>,
+    /// The tiered topics that were reported on a node without tiered storage.
+    without_tier: BTreeSet<String>,
 }
 
 impl TopicSettings {
+    /// Reports a tiered topic on a node without tiered storage, once.
+    pub(super) fn warn_of_missing_tier(&mut self, topic: &str) {
+        if self.without_tier.insert(topic.to_owned()) {
+            tracing::error!(topic, "{SYSTEM_IS_OFF}");
+        }
+    }
+
     /// The settings of a topic that sets `overrides`, on a node with the configuration `broker`.
     pub fn of(
         &mut self,
@@ -151,6 +176,10 @@ fn target(compression: Compression) -> records::Target {
 
 fn log_settings(config: &LogConfig, broker: &Config) -> LogSettings {
     let unsigned = |value: i32| u32::try_from(value).unwrap_or(0);
+    let (local_retention_ms, local_retention_bytes) = config.local_retention();
+    // A broker's default may make a tiered topic compacted. Its copies stay readable.
+    let is_copying = !config.remote.copy_disable && !config.compact;
+    let tier = TierSettings { is_copying, local_retention_ms, local_retention_bytes };
     LogSettings {
         segment_bytes: unsigned(config.segment_bytes),
         segment_ms: config.segment_ms,
@@ -174,6 +203,7 @@ fn log_settings(config: &LogConfig, broker: &Config) -> LogSettings {
         producer_id_expiration_ms: i64::from(broker.producer_id_expiration_ms()),
         encryption_key: config.encryption_key.clone(),
         encryption_off: config.encryption_off,
+        tier: config.remote.enable.then_some(tier),
     }
 }
 

@@ -16,6 +16,7 @@ use tokio::sync::watch;
 
 use super::future_log::Move;
 use super::replica::Replica;
+use crate::remote_log::Tier;
 use crate::types::{Offset, TopicIdPartition, TopicPartition};
 
 /// A fast hash for topic ids. These are random, and come from the controller, so no client can produce collisions.
@@ -83,9 +84,20 @@ pub struct PartitionTable {
     applied_offset: watch::Sender<Offset>,
     /// See [`PartitionTable::log_failures`].
     log_failures: AtomicU64,
+    tier: Option<Arc<Tier>>,
 }
 
 impl PartitionTable {
+    /// A table without replicas, on a node with this tiered storage.
+    pub fn with_tier(tier: Option<Arc<Tier>>) -> Self {
+        Self { tier, ..Self::default() }
+    }
+
+    /// The tiered storage of the replicas; none without `remote.log.storage.system.enable`.
+    pub const fn tier(&self) -> Option<&Arc<Tier>> {
+        self.tier.as_ref()
+    }
+
     /// The replica of a partition, if this node has one.
     pub fn get(&self, id: &TopicIdPartition) -> Option<Arc<Replica>> {
         self.replicas.load().by_id.get(id).cloned()

@@ -369,7 +369,8 @@ fn take_turn(log: &mut Log, tasks: &BTreeSet<Task>, needs_room: bool, now: Milli
     let remove = log.take_due(if needs_room { Millis::MAX } else { now });
     let flush = if tasks.contains(&Task::Flush) && log.is_flush_due(now) {
         log.prepare_flush(log.log_end_offset())
-    } else if tasks.contains(&Task::Sealed) {
+    } else if tasks.contains(&Task::Sealed) || log.view().is_tiered() {
+        // A copied segment leaves the disk only when it is synced.
         log.prepare_flush_sealed()
     } else {
         Ok(None)

@@ -1,10 +1,13 @@
 //! The reasons why a node does not serve as it should, which the metadata does not show. `/readyz` lists them, and
 //! tools get them with DescribeLogDirs and DescribeQuorum ([`crate::client::troubles`]).
 
+use std::collections::BTreeSet;
+
 use super::context::Context;
 use crate::client::troubles::{has_failed, no_room};
 use crate::group::request::GroupRequest;
 use crate::log::log_dir::LogDir;
+use crate::remote_log::SYSTEM_IS_OFF;
 use crate::types::{OFFSETS_TOPIC, SHARE_TOPIC, TRANSACTION_TOPIC};
 
 /// How many partitions a trouble names.
@@ -15,10 +18,26 @@ pub fn all(context: &Context) -> Vec<String> {
     find(context, |_| true)
 }
 
-/// The troubles that DescribeLogDirs has no field for.
+/// The troubles that DescribeLogDirs has no field for. Only here are those of tiered storage: a store that is away
+/// must not take all brokers out of service at once.
 pub(super) fn beside_log_dirs(context: &Context) -> Vec<String> {
     let listed = context.config.load().log_dirs();
-    find(context, |dir| listed.iter().all(|path| path != dir.path()))
+    let mut troubles = find(context, |dir| listed.iter().all(|path| path != dir.path()));
+    troubles.extend(of_tiered_storage(context));
+    troubles
+}
+
+fn of_tiered_storage(context: &Context) -> Vec<String> {
+    if let Some(tier) = context.partitions.tier() {
+        return tier.troubles();
+    }
+    let replicas = context.partitions.all();
+    let tiered = replicas.iter().filter(|replica| replica.is_tiered());
+    let topics: BTreeSet<_> = tiered.map(|replica| replica.name.topic.as_str()).collect();
+    let named: Vec<_> = topics.iter().copied().take(NAMED_MAX).collect();
+    let more = if topics.len() > NAMED_MAX { ", …" } else { "" };
+    let trouble = format!("{SYSTEM_IS_OFF}: {}{more}", named.join(", "));
+    (!topics.is_empty()).then_some(trouble).into_iter().collect()
 }
 
 fn find(context: &Context, is_wanted: impl Fn(&LogDir) -> bool) -> Vec<String> {

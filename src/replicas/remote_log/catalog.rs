@@ -1,0 +1,103 @@
+//! The copies that one partition of `__remote_log_metadata` tells of. Pure.
+//!
+//! It has those of all partitions that belong there, not only of this broker's replicas: a replica that comes later
+//! needs no second reading. Deleted copies leave nothing behind.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::copies::Copies;
+use super::copy::{CopyState, SegmentCopy};
+use crate::client::partitioner::partition_of;
+use crate::types::{Offset, PartitionId, TopicIdPartition};
+use crate::wire::stored::remote_log::{
+    RemoteLogRecord, RemoteLogSegmentMetadataRecord, TopicIdPartitionEntry,
+};
+
+/// Kafka's number for a partition whose copies are all deleted.
+const PARTITION_DELETED: i8 = 2;
+
+/// The partition of `__remote_log_metadata`, out of `partitions`, with the records about the partition `id`.
+pub(super) fn metadata_partition(id: &TopicIdPartition, partitions: u32) -> PartitionId {
+    let bits = u128::from_be_bytes(*id.topic_id.as_bytes());
+    // Java's hash of a long is the exclusive or of its halves.
+    let of_long = |long: u64| (long ^ long >> 32) as i32;
+    let parts = [of_long(bits as u64), of_long((bits >> 64) as u64), id.partition];
+    let hash = parts.into_iter().fold(1i32, |hash, part| hash.wrapping_mul(31).wrapping_add(part));
+    partition_of(&hash.to_be_bytes(), partitions) as PartitionId
+}
+
+/// The state that the records of one partition lead to.
+#[derive(Clone, Debug, Default)]
+pub struct Catalog {
+    /// The offset of the next record.
+    pub next_offset: Offset,
+    /// The offset up to which it must be read before it is used; none until the leader has told.
+    pub needed_offset: Option<Offset>,
+    partitions: BTreeMap<TopicIdPartition, Arc<Copies>>,
+}
+
+impl Catalog {
+    /// Whether it has everything that was written before reading began.
+    pub fn is_complete(&self) -> bool {
+        self.needed_offset.is_some_and(|needed| self.next_offset >= needed)
+    }
+
+    /// The copies of a partition; none if it has none.
+    pub fn get(&self, id: &TopicIdPartition) -> Option<&Arc<Copies>> {
+        self.partitions.get(id)
+    }
+
+    /// The copies of all partitions that have any.
+    pub fn iter(&self) -> impl Iterator<Item = &Arc<Copies>> {
+        self.partitions.values()
+    }
+
+    /// Applies the record at `offset`, unless it was applied before. One that makes no sense changes nothing.
+    pub fn apply(&mut self, offset: Offset, record: &RemoteLogRecord) {
+        if offset < self.next_offset {
+            return;
+        }
+        self.next_offset = offset + 1;
+        match record {
+            RemoteLogRecord::RemoteLogSegmentMetadata(record) => {
+                if record.remote_log_segment_state == CopyState::Started as i8 {
+                    self.restore(record);
+                }
+            }
+            RemoteLogRecord::RemoteLogSegmentMetadataUpdate(update) => {
+                let id = id_of(&update.remote_log_segment_id.topic_id_partition);
+                let state = CopyState::from_code(update.remote_log_segment_state);
+                let Some((copies, state)) = self.partitions.get_mut(&id).zip(state) else { return };
+                Arc::make_mut(copies).update(update.remote_log_segment_id.id, state, |copy| {
+                    copy.changed_at = update.event_timestamp_ms;
+                    copy.set_custom_metadata(update.custom_metadata.as_deref());
+                });
+                if copies.iter().len() == 0 {
+                    self.partitions.remove(&id);
+                }
+            }
+            RemoteLogRecord::RemotePartitionDeleteMetadata(deleted) => {
+                if deleted.remote_partition_delete_state == PARTITION_DELETED {
+                    self.partitions.remove(&id_of(&deleted.topic_id_partition));
+                }
+            }
+            // It names no partition, and nobody writes it to the topic.
+            RemoteLogRecord::RemoteLogSegmentMetadataSnapshot(_) => {}
+        }
+    }
+
+    /// Adds a copy in whichever state its record has.
+    pub fn restore(&mut self, record: &RemoteLogSegmentMetadataRecord) {
+        let Some(copy) = SegmentCopy::of(record) else { return };
+        let entry = &record.remote_log_segment_id.topic_id_partition;
+        let id = id_of(entry);
+        let copies =
+            self.partitions.entry(id).or_insert_with(|| Arc::new(Copies::new(&entry.name, id)));
+        Arc::make_mut(copies).insert(copy);
+    }
+}
+
+const fn id_of(entry: &TopicIdPartitionEntry) -> TopicIdPartition {
+    TopicIdPartition { topic_id: entry.id, partition: entry.partition }
+}

@@ -1,0 +1,187 @@
+//! The copies of one partition, and the ways to find them. Pure.
+//!
+//! Copies may overlap, because the segments of two leaders end at different offsets. So offsets are compared, never
+//! files.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::copy::{CopyState, SegmentCopy};
+use crate::archive::SegmentKey;
+use crate::log::epochs::Epochs;
+use crate::types::{LeaderEpoch, Offset, TopicIdPartition, Uuid};
+
+/// The copies of one partition, in every state but the last.
+#[derive(Clone, Debug)]
+pub struct Copies {
+    topic: Arc<str>,
+    id: TopicIdPartition,
+    /// By their first offsets. New ones come at the back, and old ones go at the front.
+    all: VecDeque<SegmentCopy>,
+    /// No copy ends further than this behind its first offset. It bounds a search.
+    span_max: Offset,
+}
+
+impl Copies {
+    /// A partition without copies.
+    pub fn new(topic: &str, id: TopicIdPartition) -> Self {
+        Self { topic: topic.into(), id, all: VecDeque::new(), span_max: 0 }
+    }
+
+    /// The name of the topic, and the partition.
+    pub fn partition(&self) -> (&str, TopicIdPartition) {
+        (&self.topic, self.id)
+    }
+
+    /// All copies, by their first offsets.
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = &SegmentCopy> {
+        self.all.iter()
+    }
+
+    /// The copy with this id.
+    pub fn get(&self, id: Uuid) -> Option<&SegmentCopy> {
+        self.all.get(self.position(id)?)
+    }
+
+    /// Searches from both ends, where nearly all changes are.
+    fn position(&self, id: Uuid) -> Option<usize> {
+        let len = self.all.len();
+        (0..len.div_ceil(2)).flat_map(|at| [len - 1 - at, at]).find(|at| self.all[*at].id == id)
+    }
+
+    /// Adds a copy, unless it is known.
+    pub fn insert(&mut self, copy: SegmentCopy) {
+        let at = self.all.partition_point(|known| known.start_offset <= copy.start_offset);
+        let before = self.all.range(..at).rev();
+        let mut alike = before.take_while(|known| known.start_offset == copy.start_offset);
+        if !alike.any(|known| known.id == copy.id) {
+            self.span_max = self.span_max.max(copy.end_offset - copy.start_offset);
+            self.all.insert(at, copy);
+        }
+    }
+
+    /// Gives a copy another state, if it may have it, and calls `change` with it.
+    pub(super) fn update(
+        &mut self,
+        id: Uuid,
+        state: CopyState,
+        change: impl FnOnce(&mut SegmentCopy),
+    ) {
+        let Some(at) = self.position(id).filter(|at| self.all[*at].state.may_become(state)) else {
+            return;
+        };
+        if state == CopyState::Gone {
+            self.all.remove(at);
+        } else {
+            self.all[at].state = state;
+            change(&mut self.all[at]);
+        }
+    }
+
+    /// The name of a copy in the store.
+    pub fn key(&self, copy: &SegmentCopy) -> SegmentKey {
+        SegmentKey {
+            topic: self.topic.to_string(),
+            topic_id: self.id.topic_id,
+            partition: self.id.partition,
+            start_offset: copy.start_offset,
+            id: copy.id,
+            custom_metadata: copy.custom_metadata().cloned(),
+        }
+    }
+
+    /// The finished copies that end at `offset` or later, by their first offsets.
+    fn reaching(&self, offset: Offset) -> impl Iterator<Item = &SegmentCopy> {
+        let lowest = offset.saturating_sub(self.span_max);
+        let first = self.all.partition_point(|copy| copy.start_offset < lowest);
+        let reaches = move |copy: &&SegmentCopy| {
+            copy.state == CopyState::Finished && copy.end_offset >= offset
+        };
+        self.all.range(first..).filter(reaches)
+    }
+
+    /// The finished copies with a record at `offset`, of whichever leader.
+    fn around(&self, offset: Offset) -> impl Iterator<Item = &SegmentCopy> {
+        self.reaching(offset).take_while(move |copy| copy.start_offset <= offset)
+    }
+
+    /// The finished copy that has `offset` in this leader epoch; of several, the one that has most of the epoch.
+    pub fn find(&self, offset: Offset, epoch: LeaderEpoch) -> Option<&SegmentCopy> {
+        let reach = |copy: &SegmentCopy| {
+            let run = copy.runs().find(|(own, offsets)| *own == epoch && offsets.contains(&offset));
+            run.map(|(_, offsets)| (offsets.end, copy.last_epoch()))
+        };
+        let found = self.around(offset).filter_map(|copy| Some((reach(copy)?, copy)));
+        found.max_by_key(|(reach, _)| *reach).map(|(_, copy)| copy)
+    }
+
+    /// The finished copy with the record at `offset` of a log with these epochs. Of several, one that has no other
+    /// records behind it is preferred, and then the one that reaches furthest.
+    pub fn at(&self, offset: Offset, epochs: &Epochs) -> Option<&SegmentCopy> {
+        let found = self.around(offset).map(|copy| (copy.agrees_until(offset, epochs), copy));
+        let agreeing = found.filter(|(until, _)| *until > offset);
+        agreeing
+            .max_by_key(|(until, copy)| (*until > copy.end_offset, *until))
+            .map(|(_, copy)| copy)
+    }
+
+    /// The copies that have the records of a log from `from` on, in order, each with the offsets that it stands for.
+    /// Offsets that no copy has are left out.
+    pub fn chain<'a>(
+        &'a self,
+        from: Offset,
+        epochs: &'a Epochs,
+    ) -> impl Iterator<Item = (&'a SegmentCopy, Range<Offset>)> {
+        let mut next = from;
+        std::iter::from_fn(move || {
+            let start = self.first_copied(next, epochs)?;
+            let copy = self.at(start, epochs)?;
+            next = copy.agrees_until(start, epochs);
+            Some((copy, start..next))
+        })
+    }
+
+    /// The first offset from `from` on whose record a copy has.
+    fn first_copied(&self, from: Offset, epochs: &Epochs) -> Option<Offset> {
+        let mut first: Option<Offset> = None;
+        for copy in self.reaching(from) {
+            if first.is_some_and(|first| first <= copy.start_offset) {
+                break;
+            }
+            let own =
+                copy.agreeing(epochs).find(|run| run.end > from).map(|run| run.start.max(from));
+            first = first.into_iter().chain(own).min();
+        }
+        first
+    }
+
+    /// The offset up to which copies have every record of a log from `offsets.start` on. The log ends at
+    /// `offsets.end`. A copy that goes on with records that the log lacks does not count: its aborted transactions and
+    /// its producers are those of another history.
+    pub fn copied_until(&self, offsets: Range<Offset>, epochs: &Epochs) -> Offset {
+        let mut until = offsets.start;
+        loop {
+            let is_whole = |copy: &&SegmentCopy| {
+                copy.end_offset < offsets.end && copy.agrees_until(until, epochs) > copy.end_offset
+            };
+            match self.around(until).filter(is_whole).map(|copy| copy.end_offset).max() {
+                Some(end) => until = end + 1,
+                None => return until,
+            }
+        }
+    }
+
+    /// The copy that most likely has the record before `offset` of a log that has lost its older epochs. The record at
+    /// `offset` has the leader epoch `epoch`.
+    pub fn before(&self, offset: Offset, epoch: LeaderEpoch) -> Option<&SegmentCopy> {
+        let likelihood = |copy: &SegmentCopy| {
+            let (own, _) = copy.runs().find(|(_, offsets)| offsets.contains(&(offset - 1)))?;
+            let goes_on =
+                copy.runs().any(|(next, offsets)| next == epoch && offsets.contains(&offset));
+            (own <= epoch).then_some((own == epoch || goes_on, copy.end_offset + 1 == offset, own))
+        };
+        let found = self.around(offset - 1).filter_map(|copy| Some((likelihood(copy)?, copy)));
+        found.max_by_key(|(likelihood, _)| *likelihood).map(|(_, copy)| copy)
+    }
+}

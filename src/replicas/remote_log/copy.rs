@@ -1,0 +1,238 @@
+//! One copy of a segment, and the records that tell of it. Pure.
+//!
+//! A broker may know a million copies, so the usual one, with one leader epoch and no custom metadata, has no memory
+//! beside its own.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::log::epochs::{EpochEntry, Epochs};
+use crate::types::{LeaderEpoch, Millis, NodeId, Offset, TopicIdPartition, Uuid};
+use crate::wire::stored::remote_log::{
+    RemoteLogSegmentIdEntry, RemoteLogSegmentMetadataRecord, RemoteLogSegmentMetadataUpdateRecord,
+    SegmentLeaderEpochEntry, TopicIdPartitionEntry,
+};
+
+/// The states of a copy, with Kafka's numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CopyState {
+    /// Its objects are being written, or that has failed.
+    Started = 0,
+    /// It is whole.
+    Finished = 1,
+    /// Its objects are being deleted.
+    Deleting = 2,
+    /// They are deleted.
+    Gone = 3,
+}
+
+impl CopyState {
+    pub(super) fn from_code(code: i8) -> Option<Self> {
+        [Self::Started, Self::Finished, Self::Deleting, Self::Gone]
+            .into_iter()
+            .find(|state| *state as i8 == code)
+    }
+
+    /// Whether an update may lead from this state to `next`. Kafka drops the others too.
+    pub(super) fn may_become(self, next: Self) -> bool {
+        match next {
+            Self::Started => false,
+            Self::Finished => matches!(self, Self::Started | Self::Finished),
+            Self::Deleting => true,
+            Self::Gone => self == Self::Deleting,
+        }
+    }
+}
+
+/// The parts that few copies have.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Rare {
+    /// Empty for one epoch that begins with the segment.
+    epochs: Vec<EpochEntry>,
+    custom_metadata: Option<Bytes>,
+}
+
+/// The copy of a segment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SegmentCopy {
+    /// Its id, which no other attempt to copy the segment has.
+    pub id: Uuid,
+    /// The offset in the segment's name.
+    pub start_offset: Offset,
+    /// The offset before that of the next segment.
+    pub end_offset: Offset,
+    /// The newest timestamp.
+    pub max_timestamp: Millis,
+    /// The time of its last change of state.
+    pub changed_at: Millis,
+    /// The length of its batches in bytes.
+    pub size: u32,
+    /// Whether no transaction was aborted in it.
+    pub txn_index_empty: bool,
+    /// Its state.
+    pub state: CopyState,
+    first_epoch: LeaderEpoch,
+    rare: Option<Arc<Rare>>,
+}
+
+impl SegmentCopy {
+    /// A started copy of the records at `offsets`, which have these epochs. None if Kafka would not accept it: a broker
+    /// of Kafka stops reading the topic at such a record.
+    pub fn new(id: Uuid, offsets: Range<Offset>, epochs: Vec<EpochEntry>) -> Option<Self> {
+        let first = *epochs.first().filter(|_| offsets.start >= 0 && !offsets.is_empty())?;
+        let is_usual = epochs.len() == 1 && first.start_offset == offsets.start;
+        Some(Self {
+            id,
+            start_offset: offsets.start,
+            end_offset: offsets.end - 1,
+            max_timestamp: -1,
+            changed_at: 0,
+            size: 0,
+            txn_index_empty: true,
+            state: CopyState::Started,
+            first_epoch: first.epoch,
+            rare: (!is_usual).then(|| Arc::new(Rare { epochs, custom_metadata: None })),
+        })
+    }
+
+    /// The copy of a record; none if the record makes no sense.
+    pub(super) fn of(record: &RemoteLogSegmentMetadataRecord) -> Option<Self> {
+        let entries = record.segment_leader_epochs.iter();
+        let mut epochs: Vec<_> = entries
+            .map(|entry| EpochEntry { epoch: entry.leader_epoch, start_offset: entry.offset })
+            .collect();
+        epochs.sort_by_key(|entry| entry.epoch);
+        let offsets = record.start_offset..record.end_offset.checked_add(1)?;
+        let mut copy = Self {
+            max_timestamp: record.max_timestamp_ms,
+            changed_at: record.event_timestamp_ms,
+            size: u32::try_from(record.segment_size_in_bytes).ok()?,
+            txn_index_empty: record.txn_index_empty,
+            state: CopyState::from_code(record.remote_log_segment_state)?,
+            ..Self::new(record.remote_log_segment_id.id, offsets, epochs)?
+        };
+        copy.set_custom_metadata(record.custom_metadata.as_deref());
+        Some(copy)
+    }
+
+    /// The note that the store has made about it.
+    pub fn custom_metadata(&self) -> Option<&Bytes> {
+        self.rare.as_ref()?.custom_metadata.as_ref()
+    }
+
+    /// Sets that note. It is copied, so that it keeps no larger buffer alive.
+    pub fn set_custom_metadata(&mut self, note: Option<&[u8]>) {
+        if note.is_some() || self.rare.is_some() {
+            let rare = Arc::make_mut(self.rare.get_or_insert_default());
+            rare.custom_metadata = note.map(Bytes::copy_from_slice);
+        }
+    }
+
+    /// The leader epochs of its records, oldest first. There is at least one.
+    pub fn epochs(&self) -> impl Iterator<Item = EpochEntry> {
+        let listed = self.rare.as_ref().map_or(&[][..], |rare| &rare.epochs[..]);
+        let only = EpochEntry { epoch: self.first_epoch, start_offset: self.start_offset };
+        listed.is_empty().then_some(only).into_iter().chain(listed.iter().copied())
+    }
+
+    /// The leader epoch of its last records.
+    pub fn last_epoch(&self) -> LeaderEpoch {
+        self.epochs().last().map_or(self.first_epoch, |entry| entry.epoch)
+    }
+
+    /// Each epoch with its offsets. Kafka lists epochs without records too.
+    pub(super) fn runs(&self) -> impl Iterator<Item = (LeaderEpoch, Range<Offset>)> {
+        let end = self.end_offset + 1;
+        let ends = self.epochs().skip(1).map(|next| next.start_offset).chain([end]);
+        let runs = self.epochs().zip(ends).map(move |(entry, until)| {
+            (entry.epoch, entry.start_offset.max(self.start_offset)..until.min(end))
+        });
+        runs.filter(|(_, offsets)| !offsets.is_empty())
+    }
+
+    /// The runs of offsets at which it has the records of a log with these epochs.
+    pub(super) fn agreeing(&self, epochs: &Epochs) -> impl Iterator<Item = Range<Offset>> {
+        let shared = self.runs().filter_map(move |(epoch, own)| {
+            let other = offsets_of(epochs, epoch)?;
+            Some(own.start.max(other.start)..own.end.min(other.end))
+        });
+        shared.filter(|offsets| !offsets.is_empty())
+    }
+
+    /// The first offset from `offset` on at which it lacks the record of a log with these epochs.
+    pub fn agrees_until(&self, offset: Offset, epochs: &Epochs) -> Offset {
+        self.agreeing(epochs).fold(offset, |at, run| if run.contains(&at) { run.end } else { at })
+    }
+
+    /// Whether it has any record, from `offset` on, of a log with these epochs.
+    pub fn agrees_behind(&self, offset: Offset, epochs: &Epochs) -> bool {
+        self.agreeing(epochs).any(|run| run.end > offset)
+    }
+
+    fn segment_id(&self, topic: &str, id: TopicIdPartition) -> RemoteLogSegmentIdEntry {
+        let topic_id_partition = TopicIdPartitionEntry {
+            name: topic.to_owned(),
+            id: id.topic_id,
+            partition: id.partition,
+            ..Default::default()
+        };
+        RemoteLogSegmentIdEntry { topic_id_partition, id: self.id, ..Default::default() }
+    }
+
+    /// The record with all of it. Only that of a started copy may be written to the topic.
+    pub fn record(
+        &self,
+        (topic, id): (&str, TopicIdPartition),
+        broker_id: NodeId,
+    ) -> RemoteLogSegmentMetadataRecord {
+        let entry = |entry: EpochEntry| SegmentLeaderEpochEntry {
+            leader_epoch: entry.epoch,
+            offset: entry.start_offset,
+            ..Default::default()
+        };
+        RemoteLogSegmentMetadataRecord {
+            remote_log_segment_id: self.segment_id(topic, id),
+            start_offset: self.start_offset,
+            end_offset: self.end_offset,
+            broker_id,
+            max_timestamp_ms: self.max_timestamp,
+            event_timestamp_ms: self.changed_at,
+            segment_leader_epochs: self.epochs().map(entry).collect(),
+            segment_size_in_bytes: i32::try_from(self.size).unwrap_or(i32::MAX),
+            custom_metadata: self.custom_metadata().cloned(),
+            remote_log_segment_state: self.state as i8,
+            txn_index_empty: self.txn_index_empty,
+            ..Default::default()
+        }
+    }
+
+    /// The record that gives it a later state.
+    pub fn update(
+        &self,
+        (topic, id): (&str, TopicIdPartition),
+        state: CopyState,
+        broker_id: NodeId,
+        now: Millis,
+    ) -> RemoteLogSegmentMetadataUpdateRecord {
+        assert!(state != CopyState::Started, "a broker of Kafka would stop reading the topic");
+        RemoteLogSegmentMetadataUpdateRecord {
+            remote_log_segment_id: self.segment_id(topic, id),
+            broker_id,
+            event_timestamp_ms: now,
+            custom_metadata: self.custom_metadata().cloned(),
+            remote_log_segment_state: state as i8,
+            ..Default::default()
+        }
+    }
+}
+
+/// The offsets of an epoch in a log. The first epoch reaches back without end, because the list is cut at the log
+/// start, and the last one has no end yet.
+fn offsets_of(epochs: &Epochs, epoch: LeaderEpoch) -> Option<Range<Offset>> {
+    let entries = epochs.entries();
+    let at = entries.binary_search_by_key(&epoch, |entry| entry.epoch).ok()?;
+    let start = if at == 0 { 0 } else { entries[at].start_offset };
+    Some(start..entries.get(at + 1).map_or(Offset::MAX, |next| next.start_offset))
+}

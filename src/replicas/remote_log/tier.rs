@@ -1,0 +1,119 @@
+//! The tiered storage of a node, as all its parts share it: the store, and the remote log metadata that was read.
+//!
+//! Any thread may look copies up, without a message. Only the reader in `tiering` changes the catalogs.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use parking_lot::{Mutex, RwLock};
+use tokio::sync::watch;
+
+use super::catalog::{Catalog, metadata_partition};
+use super::copies::Copies;
+use crate::archive::Archive;
+use crate::clock::Clock;
+use crate::config::Config;
+use crate::metrics::Metrics;
+use crate::types::{Offset, PartitionId, TopicIdPartition};
+
+/// The tiered storage of a node.
+pub struct Tier {
+    /// The store with the copies.
+    pub storage: Archive,
+    /// The node's configuration, dynamic values included.
+    pub config: Arc<ArcSwap<Config>>,
+    /// The time.
+    pub clock: Clock,
+    /// Counts.
+    pub metrics: Arc<Metrics>,
+    /// The number of partitions of `__remote_log_metadata`.
+    partitions: u32,
+    /// Those of them that this broker reads.
+    catalogs: RwLock<BTreeMap<PartitionId, Catalog>>,
+    changed: watch::Sender<()>,
+    /// A sentence for each kind of trouble that there is.
+    troubles: Mutex<BTreeMap<&'static str, String>>,
+}
+
+impl fmt::Debug for Tier {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Tier")
+    }
+}
+
+impl Tier {
+    /// Tiered storage whose metadata, in a topic of so many `partitions`, is not read yet.
+    pub fn new(
+        storage: Archive,
+        partitions: u32,
+        config: Arc<ArcSwap<Config>>,
+        clock: Clock,
+        metrics: Arc<Metrics>,
+    ) -> Self {
+        Self {
+            storage,
+            config,
+            clock,
+            metrics,
+            partitions: partitions.max(1),
+            catalogs: RwLock::default(),
+            changed: watch::Sender::new(()),
+            troubles: Mutex::default(),
+        }
+    }
+
+    /// The partition of `__remote_log_metadata` with the records about the partition `id`.
+    pub fn catalog_of(&self, id: &TopicIdPartition) -> PartitionId {
+        metadata_partition(id, self.partitions)
+    }
+
+    /// The copies of a partition; none while its metadata is not read to the end.
+    pub fn copies(&self, id: &TopicIdPartition) -> Option<Arc<Copies>> {
+        let catalogs = self.catalogs.read();
+        let catalog = catalogs.get(&self.catalog_of(id)).filter(|one| one.is_complete())?;
+        Some(catalog.get(id).cloned().unwrap_or_else(|| Arc::new(Copies::new("", *id))))
+    }
+
+    /// Calls `look` with a catalog; none if it is not being read.
+    pub fn with_catalog<T>(
+        &self,
+        number: PartitionId,
+        look: impl FnOnce(&Catalog) -> T,
+    ) -> Option<T> {
+        self.catalogs.read().get(&number).map(look)
+    }
+
+    /// Changes the catalogs, by their partitions of the topic.
+    pub fn change_catalogs<T>(
+        &self,
+        change: impl FnOnce(&mut BTreeMap<PartitionId, Catalog>) -> T,
+    ) -> T {
+        let changed = change(&mut self.catalogs.write());
+        self.changed.send_replace(());
+        changed
+    }
+
+    /// Waits until a catalog has the record at `offset`.
+    pub async fn until_read(&self, number: PartitionId, offset: Offset) {
+        let is_read = || self.with_catalog(number, |one| one.next_offset > offset) == Some(true);
+        let mut changed = self.changed.subscribe();
+        // The channel cannot close: the sender is in `self`.
+        while !is_read() && changed.changed().await.is_ok() {}
+    }
+
+    /// The sentences about all that is wrong with it.
+    pub fn troubles(&self) -> Vec<String> {
+        self.troubles.lock().values().cloned().collect()
+    }
+
+    /// Sets the sentence about one kind of trouble; none if all is well.
+    pub fn set_trouble(&self, kind: &'static str, text: Option<String>) {
+        let mut troubles = self.troubles.lock();
+        match text {
+            Some(text) => drop(troubles.insert(kind, text.replace('\n', " "))),
+            None => drop(troubles.remove(kind)),
+        }
+    }
+}
