@@ -76,6 +76,22 @@ groups:
           summary: "A replica that was not in sync was made a leader"
           description: "Acknowledged records may be lost. Consumers may see offsets that go back."
 
+      - alert: VltavaRemoteCopyLags
+        expr: vltava_remote_copy_wait_seconds{topic!=""} > 900
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Segments of {{ $labels.topic }} wait for remote storage on {{ $labels.instance }}"
+          description: "They stay on all replicas' disks until they are copied. `vltava cluster status` gives the reason."
+
+      - alert: VltavaRemoteStorageTrouble
+        expr: vltava_remote_troubles > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Tiered storage does not get on with its work on {{ $labels.instance }}"
+          description: "It cannot copy, delete, or read the remote log metadata. `vltava cluster status` says which, and why."
+
       - alert: VltavaDiskFills
         expr: >-
           vltava_log_dir_free_bytes / vltava_log_dir_total_bytes < 0.1

@@ -62,6 +62,20 @@ tests:
           - {labels: '{alertname="VltavaGroupLagIncomplete"}', value: 1}
           - {labels: '{alertname="VltavaNodeGetsNoMetadata", instance="b"}', value: 1}
 
+  - name: remote storage is away
+    interval: 1m
+    input_series:
+      - {series: 'vltava_remote_copy_wait_seconds{instance="a"}', values: "0+60x60"}
+      - {series: 'vltava_remote_copy_wait_seconds{instance="a",topic="t"}', values: "0+60x60"}
+      - {series: 'vltava_remote_copy_wait_seconds{instance="a",topic="idle"}', values: "0x60"}
+      - {series: 'vltava_remote_troubles{instance="a"}', values: "0x5 1x55"}
+    promql_expr_test:
+      - expr: count by (alertname, topic) (ALERTS{alertstate="firing", alertname=~"VltavaRemote.*"})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="VltavaRemoteCopyLags", topic="t"}', value: 1}
+          - {labels: '{alertname="VltavaRemoteStorageTrouble"}', value: 1}
+
   - name: a disk that has been filling for hours, and one that is only new
     interval: 1m
     input_series:

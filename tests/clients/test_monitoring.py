@@ -143,7 +143,10 @@ def test_rules_are_sound() -> None:
 def test_every_name_in_an_alert_is_there(watched: tuple[Prometheus, Work, int]) -> None:
     names = set(re.findall(r"\b(?:kafka|vltava|process)_[a-z_]+\b", re.sub(r"#.*", "", ALERTS.read_text())))
     assert len(names) > 10
-    for name in sorted(names):
+    # Only nodes with tiered storage have these. The page lists the series of such a node.
+    tiered = {name for name in names if name.startswith("vltava_remote_")}
+    assert all(f"| `{name}` |" in (TOP / "docs/metrics.md").read_text() for name in tiered)
+    for name in sorted(names - tiered):
         until_answered(watched[0], name)
 
 

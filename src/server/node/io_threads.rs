@@ -17,6 +17,17 @@ pub(super) fn threads_of(
     (arbiters, threads)
 }
 
+/// A thread for work that must not delay requests. A node that was given its threads starts none.
+pub(super) fn apart(own: &mut Vec<Arbiter>, threads: &[ArbiterHandle]) -> ArbiterHandle {
+    if let Some(given) = threads.first().filter(|_| own.is_empty()) {
+        return given.clone();
+    }
+    let arbiter = Arbiter::new();
+    let handle = arbiter.handle();
+    own.push(arbiter);
+    handle
+}
+
 /// The number of threads that serve connections and partitions. Half of the cores stay free for clients, and there are
 /// never more than in Kafka.
 fn io_threads(config: &Config) -> usize {

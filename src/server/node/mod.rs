@@ -40,6 +40,7 @@ mod share_state;
 mod signals;
 #[cfg(test)]
 mod tests;
+mod tiering;
 pub mod tree;
 mod wiring;
 

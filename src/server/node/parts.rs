@@ -19,6 +19,7 @@ use super::connections::Routes;
 use super::console::Console;
 use super::format::misread;
 use super::listeners_actor::Listeners;
+use super::tiering::{Opened, TieringParts};
 use super::{connections, io_threads, share_state, wiring};
 use crate::api::authorize;
 use crate::api::context::{Context, ListenerKind};
@@ -49,6 +50,7 @@ use crate::metrics::Metrics;
 use crate::net::limits::ConnectionLimits;
 use crate::net::listener_actor::{ListenerActor, ListenerSpec};
 use crate::net::metrics_actor::{MetricsActor, MetricsSpec};
+use crate::object_store::Store;
 use crate::partition::cleaner_actor::{Cleaner, CleanerSpec};
 use crate::partition::manager_actor::PartitionManager;
 use crate::partition::mover_actor::{Mover, MoverSpec};
@@ -78,12 +80,14 @@ pub struct Environment {
     pub transport: Transport,
     /// The threads that serve connections and partitions; with none the node starts its own.
     pub threads: Option<Arc<[ArbiterHandle]>>,
+    /// The remote storage, in place of the one that the settings name.
+    pub store: Option<Store>,
 }
 
 impl Default for Environment {
     fn default() -> Self {
         let (files, transport) = (Arc::new(Disk), Transport::Tcp);
-        Self { files, clock: Clock::System, transport, threads: None }
+        Self { files, clock: Clock::System, transport, threads: None, store: None }
     }
 }
 
@@ -138,6 +142,7 @@ pub(super) struct NodeParts {
     /// The socket of `metrics.prometheus.listener`.
     metrics_socket: Option<Arc<std::net::TcpListener>>,
     console: Option<Console>,
+    pub(super) tiering: Option<TieringParts>,
     pub(super) limits: Arc<ConnectionLimits>,
     /// The states of all actors.
     pub(super) status: StatusTree,
@@ -147,17 +152,22 @@ pub(super) struct NodeParts {
 impl NodeParts {
     /// Locks the directories and binds the ports that the configuration names.
     pub(super) fn prepare(config: Config, environment: Environment) -> Result<Self, Error> {
-        let Environment { files, clock, transport, threads } = environment;
+        let Environment { files, clock, transport, threads, store } = environment;
         let config = Arc::new(config);
-        let (logs, cluster_id, directory_ids) = directories(&config, files)?;
+        let (logs, cluster_id, directory_ids) = directories(&config, files.clone())?;
+        let remote = Opened::new(&config, &files, &clock, store)?;
         let bootstrap = bootstrap(&config, &logs)?;
         let routes = Routes::new(&config, &transport)?;
         let (bound, metrics_socket) = (bind(&config, &transport)?, bind_metrics(&config)?);
         let bound = Arc::new(Mutex::new(bound));
         let console = Console::prepare(&config, &bound)?;
-        let (arbiters, threads) = io_threads::threads_of(&config, threads);
+        let (mut arbiters, threads) = io_threads::threads_of(&config, threads);
         let controller = Handle::default();
-        let context = context(&config, (&cluster_id, &logs), &controller, (&clock, &routes));
+        let stored = (cluster_id.as_str(), &logs, remote.as_ref());
+        let context = context(&config, stored, &controller, (&clock, &routes));
+        let tiering = remote.and_then(|remote| {
+            remote.parts(&context, &routes, io_threads::apart(&mut arbiters, &threads))
+        });
         context.logs.iter().for_each(|logs| logs.begin());
         Ok(Self {
             limits: ConnectionLimits::new(connection_bounds(&config)),
@@ -196,6 +206,7 @@ impl NodeParts {
             quorum_traffic: Arc::default(),
             metrics_socket,
             console,
+            tiering,
             _arbiters: Mutex::new(arbiters),
         })
     }
@@ -436,13 +447,15 @@ impl NodeParts {
 /// The context of the handlers of requests, with the values that it shares with the node's actors.
 fn context(
     config: &Arc<Config>,
-    (cluster_id, logs): (&str, &Arc<LogManager>),
+    (cluster_id, logs, remote): (&str, &Arc<LogManager>, Option<&Opened>),
     controller: &Handle<controller::actor::Controller>,
     (clock, routes): (&Clock, &Routes),
 ) -> Arc<Context> {
     let current = Arc::new(ArcSwap::new(config.clone()));
     let (image, quorum) = (Arc::<ArcSwap<Image>>::default(), Quorum::default());
-    let (metrics, partitions) = (Metrics::new(), Arc::<PartitionTable>::default());
+    let metrics = Metrics::new();
+    let tier = remote.map(|remote| remote.tier(&current, clock, &metrics));
+    let partitions = Arc::new(PartitionTable::with_tier(tier));
     let share_coordinator = share_state::coordinator(&current, clock, &metrics);
     Arc::new_cyclic(|context| {
         let to_brokers = || connections::to_brokers(&current, &image, routes);

@@ -86,6 +86,22 @@ fn children(shape: &Shape<'_>) -> Vec<Entry> {
     if config.is_broker() {
         all.push(supervisor("broker", "", 3, broker));
     }
+    if super::tiering::is_on(config) {
+        all.push(supervisor("tiering", "", 10, |_| {
+            vec![
+                actor(
+                    "metadata",
+                    "tiering: reads __remote_log_metadata",
+                    NodeParts::remote_metadata_child,
+                ),
+                actor(
+                    "copier",
+                    "tiering: copies segments, deletes copies",
+                    NodeParts::copier_child,
+                ),
+            ]
+        }));
+    }
     if config.is_broker() && !config.audit_log_topic().is_empty() {
         all.push(actor("audit", "audit: decisions to a topic", NodeParts::audit_child));
     }

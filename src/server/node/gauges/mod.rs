@@ -41,6 +41,9 @@ pub(super) fn install(metrics: &Metrics, parts: &Arc<NodeParts>) {
         let clock = parts.clock.clone();
         metrics.on_scrape(move || telemetry.families(clock.monotonic()));
     }
+    metrics.on_scrape(reading(parts, |parts| {
+        parts.tiering.as_ref().map(|tiering| tiering.shared.page()).unwrap_or_default()
+    }));
     let (roster, connections) = (Mutex::default(), connections::Rates::default());
     let threads = threads::Threads::watch(&parts.threads, &parts.clock);
     metrics.on_scrape(reading(parts, move |parts| partitions(parts, &roster)));

@@ -8,7 +8,7 @@ use super::dead_letters::{GROUP, begin};
 use super::harness::Node;
 use super::lags::{certificate, commit_start, find_coordinator};
 use super::requests::{CREATE, PRODUCE, batch, create, produce};
-use crate::metrics::{Lag, Page};
+use crate::metrics::{Lag, Page, RemoteEvent};
 use crate::quota::{Client, Kind, keys};
 use crate::testing::{repository_file, until};
 use crate::types::{SHARE_TOPIC, TopicIdPartition, TopicPartition};
@@ -23,6 +23,10 @@ const HEAD: &str = "| series | labels | what |\n|---|---|---|\n";
 #[rustfmt::skip]
 const SECTIONS: &[(&str, &[&str])] = &[
     ("Traffic, by topic and in all", &["kafka_server_brokertopicmetrics_"]),
+    ("Tiered storage", &[
+        "kafka_log_remote_", "kafka_server_brokertopicmetrics_buildremote", "kafka_server_brokertopicmetrics_remote",
+        "kafka_server_delayedremote", "kafka_server_remotelog", "vltava_remote_",
+    ]),
     ("Requests", &["kafka_network_request"]),
     ("Connections", &[
         "kafka_network_", "kafka_server_delayed", "kafka_server_fetchsession", "kafka_server_kafkarequesthandler",
@@ -55,7 +59,8 @@ const SECTIONS: &[(&str, &[&str])] = &[
 ];
 
 /// Parts of the names that the page lists under "Other spellings" only.
-const OTHER_SPELLINGS: [&str; 3] = ["_raftmetrics_", "_raftchannelmetrics_", "idlepercent"];
+const OTHER_SPELLINGS: [&str; 4] =
+    ["_raftmetrics_", "_raftchannelmetrics_", "processoravgidlepercent", "handleravgidlepercent"];
 
 /// The labels and the meaning of each name. The labels are none for a series without a value.
 type Series = BTreeMap<String, (Option<Vec<String>>, &'static str)>;
@@ -119,6 +124,12 @@ async fn use_everything(node: &Node) {
     node.ask(&produce("t", 0, batch(&["value".to_owned()], None)), PRODUCE)
         .await
         .expect("an answer");
+    node.ask(&create("r", 1, &[("remote.storage.enable", "true")]), CREATE)
+        .await
+        .expect("an answer");
+    context.metrics.tiering.count("r", RemoteEvent::CopyRequest, 1);
+    let tiering = node.parts.tiering.as_ref().expect("it is on");
+    until(|| tiering.shared.page().to_text().contains("partition=")).await;
     node.ask(&find_coordinator(), 4).await.expect("an answer");
     commit_start(node, 0).await;
     let topic_id = context.image().topics.id("t").expect("it was created");
@@ -165,7 +176,9 @@ fn the_page_has_the_series_of_a_node() {
     let series = actix_rt::System::new().block_on(async {
         // The room on a disk is asked of the system, whatever has the files.
         let (disk, keys) = (tempfile::tempdir().expect("a folder"), certificate("node.pem"));
-        let node = Node::fresh(&[
+        let bucket = disk.path().to_str().expect("a plain path");
+        let settings = [
+            ("rsm.config.storage.root", bucket),
             ("log.dirs", disk.path().to_str().expect("a plain path")),
             ("listeners", "PLAINTEXT://127.0.0.1:0,SSL://127.0.0.1:0,CONTROLLER://127.0.0.1:0"),
             ("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,SSL:SSL,CONTROLLER:PLAINTEXT"),
@@ -175,8 +188,8 @@ fn the_page_has_the_series_of_a_node() {
             ("share.coordinator.state.topic.replication.factor", "1"),
             ("share.coordinator.state.topic.min.isr", "1"),
             ("share.coordinator.state.topic.num.partitions", "1"),
-        ])
-        .await;
+        ];
+        let node = Node::fresh(&[&super::tiering::ON[..], &settings].concat()).await;
         let metrics = node.parts.context.metrics.clone();
         gauges::install(&metrics, &node.parts);
         let _client = node.connect("client").await;

@@ -28,6 +28,7 @@ mod share_waiting;
 mod simulation;
 mod split;
 mod strays;
+mod tiering;
 mod tree;
 mod turns;
 mod vulnerabilities;

@@ -1,0 +1,172 @@
+//! Deletes copies: some of a partition, or all of one whose topic is gone or not tiered any more (KIP-950).
+//!
+//! The last leader of a deleted topic begins at once. If it dies, the leader of the partition of
+//! `__remote_log_metadata` finds copies of a topic that does not exist, and finishes.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::Tiering;
+use crate::archive::Error as StoreError;
+use crate::metrics::RemoteEvent;
+use crate::partition::replica::Replica;
+use crate::remote_log::{Catalog, Copies, CopyState, REMOTE_LOG_TOPIC, SegmentCopy};
+use crate::types::{METADATA_TOPIC, Millis, TopicIdPartition};
+use crate::wire::messages::describe_quorum::{DescribeQuorumRequest, PartitionData, TopicData};
+
+/// The copies of one batch of records, and of one request to the store.
+const AT_ONCE: usize = 300;
+/// How long a topic must be missing before the controller is asked. A controller that was replaced before the topic was
+/// created has resigned by then.
+const MISSING_MS: Millis = 10_000;
+
+/// Marks a partition as being purged until it is dropped.
+struct Purging<'a>(&'a Tiering, TopicIdPartition);
+
+impl Drop for Purging<'_> {
+    fn drop(&mut self) {
+        self.0.purging.lock().remove(&self.1);
+    }
+}
+
+impl Tiering {
+    /// Deletes the `doomed` ones of `copies`. One that cannot be deleted keeps no other, and is tried again in the next
+    /// round.
+    pub(super) async fn delete(
+        &self,
+        copies: &Copies,
+        doomed: &[SegmentCopy],
+    ) -> Result<(), String> {
+        let (partition, mut failure) = (copies.partition(), None);
+        for some in doomed.chunks(AT_ONCE) {
+            let unmarked = some.iter().filter(|copy| copy.state != CopyState::Deleting);
+            self.mark(partition, unmarked, CopyState::Deleting).await?;
+        }
+        for some in doomed.chunks(AT_ONCE) {
+            let keys: Vec<_> = some.iter().map(|copy| copies.key(copy)).collect();
+            let results = self.tier().storage.delete(&keys).await;
+            let deleted = some.iter().zip(&results).filter(|(_, result)| result.is_ok());
+            let deleted: Vec<_> = deleted.map(|(copy, _)| copy.clone()).collect();
+            let metrics = &self.tier().metrics.tiering;
+            metrics.count(partition.0, RemoteEvent::DeleteRequest, some.len() as u64);
+            metrics.count(
+                partition.0,
+                RemoteEvent::DeleteError,
+                (some.len() - deleted.len()) as u64,
+            );
+            self.mark(partition, &deleted, CopyState::Gone).await?;
+            self.board.change(&partition.1, |progress| progress.deleted(&deleted));
+            let error = results.into_iter().find_map(Result::err);
+            let is_away = deleted.is_empty() && matches!(error, Some(StoreError::Unavailable(_)));
+            failure = error.or(failure);
+            if is_away {
+                break;
+            }
+        }
+        failure.map_or(Ok(()), |error| Err(error.to_string()))
+    }
+
+    /// Deletes all copies of a leader whose topic is not tiered any more.
+    pub(super) async fn purge(&self, replica: &Replica) -> Result<(), String> {
+        let Some(copies) = self.tier().copies(&replica.id).filter(|all| all.iter().len() > 0)
+        else {
+            return Ok(());
+        };
+        self.purging.lock().insert(replica.id);
+        let _purging = Purging(self, replica.id);
+        // The log start passes the copies when the log gets the setting.
+        let is_off = replica.with_log(|log| !log.view().is_tiered()).await == Ok(true);
+        if !is_off || !replica.still_leads().await {
+            return Ok(());
+        }
+        let doomed: Vec<_> = copies.iter().cloned().collect();
+        self.board
+            .change(&replica.id, |progress| progress.delete_lag = super::board::count(&doomed));
+        self.delete(&copies, &doomed).await
+    }
+
+    /// Deletes all copies of a partition whose topic is surely deleted.
+    pub(super) async fn purge_deleted(&self, id: TopicIdPartition) -> Result<(), String> {
+        let Some(copies) = self.tier().copies(&id).filter(|all| all.iter().len() > 0) else {
+            return Ok(());
+        };
+        self.delete(&copies, &copies.iter().cloned().collect::<Vec<_>>()).await?;
+        let (storage, topic) = (&self.tier().storage, copies.partition().0);
+        tracing::info!(
+            topic,
+            partition = id.partition,
+            "the copies of a deleted topic are deleted"
+        );
+        // No sweep will come here again. But the right to list is not needed for anything else.
+        if self.tier().config.load().remote_log_orphan_sweep_interval_ms() >= 0
+            && let Ok(listed) = storage.list(topic, id.topic_id, id.partition).await
+            && !listed.is_empty()
+        {
+            drop(storage.delete(&listed.into_iter().map(|one| one.key).collect::<Vec<_>>()).await);
+        }
+        Ok(())
+    }
+
+    /// The partitions with copies and without a topic, in the catalogs whose partitions this broker leads, that have
+    /// been so for long. `missing` has the times since when.
+    pub(super) fn long_missing(
+        &self,
+        missing: &mut BTreeMap<TopicIdPartition, Millis>,
+    ) -> Vec<TopicIdPartition> {
+        let (image, now, before) = (self.node.image.load(), self.passed(), std::mem::take(missing));
+        let Some(topic) = image.topics.by_name(REMOTE_LOG_TOPIC) else { return Vec::new() };
+        for (number, _) in
+            topic.partitions.iter().filter(|(_, one)| one.leader == self.node.node_id)
+        {
+            self.tier().with_catalog(number, |catalog: &Catalog| {
+                let ids = catalog.iter().map(|copies| copies.partition().1);
+                let ids = ids.filter(|id| image.topics.by_id(id.topic_id).is_none());
+                // A stray record in the wrong partition can never be followed by the one that ends it.
+                let ids = ids.filter(|id| self.tier().catalog_of(id) == number);
+                missing.extend(ids.map(|id| (id, before.get(&id).copied().unwrap_or(now))));
+            });
+        }
+        missing.iter().filter(|(_, since)| now - **since >= MISSING_MS).map(|(id, _)| *id).collect()
+    }
+
+    /// Those of `missing` whose topics are surely deleted: they are still missing when this node has all the metadata
+    /// that the active controller has now. A node that lags may simply not have heard of a new topic.
+    pub(super) async fn confirm_deleted(
+        &self,
+        mut missing: Vec<TopicIdPartition>,
+    ) -> Result<Vec<TopicIdPartition>, String> {
+        let topic = TopicData {
+            topic_name: METADATA_TOPIC.to_owned(),
+            partitions: vec![PartitionData::default()],
+            ..Default::default()
+        };
+        let request = DescribeQuorumRequest { topics: vec![topic], ..Default::default() };
+        let response = self.node.forwarders.ask(self.node.node_id, &request).await;
+        let response = response.map_err(|code| code.to_string())?;
+        let quorum = response
+            .topics
+            .iter()
+            .flat_map(|topic| &topic.partitions)
+            .find(|one| one.error_code == 0);
+        let end = quorum.and_then(|quorum| {
+            let leader =
+                quorum.current_voters.iter().find(|voter| voter.replica_id == quorum.leader_id)?;
+            Some(leader.log_end_offset.max(quorum.high_watermark))
+                .filter(|_| quorum.high_watermark > 0)
+        });
+        let end = end.ok_or_else(|| {
+            format!("DescribeQuorum has no answer ({})", super::reading::code(response.error_code))
+        })?;
+        for _ in 0..50 {
+            let image = self.node.image.load_full();
+            if image.provenance.offset + 1 >= end {
+                missing.retain(|id| image.topics.by_id(id.topic_id).is_none());
+                return Ok(missing);
+            }
+            sleep(Duration::from_millis(100)).await;
+        }
+        Err("this node's metadata lags".to_owned())
+    }
+}

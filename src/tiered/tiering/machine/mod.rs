@@ -1,0 +1,13 @@
+//! The decisions of tiered storage. Pure: time and chance are passed in.
+
+// The segments that are due to be copied, and since when.
+pub(super) mod backlog;
+
+// The copies that are to be deleted.
+pub(super) mod expiry;
+
+// The quota of copies, and the pauses after failures.
+pub(super) mod pace;
+
+// The turns of the partitions.
+pub(super) mod schedule;
