@@ -2,6 +2,7 @@
 
 use vltava_cluster::metadata;
 use vltava_network::{client, transport};
+use vltava_objects::object_store;
 use vltava_protocol::{clock, error, random, types, wire};
 use vltava_runtime::{config, faults};
 use vltava_server::node;

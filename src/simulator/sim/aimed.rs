@@ -177,7 +177,7 @@ impl World {
         let Some(running) = &self.homes[node].node else { return };
         for replica in running.replicas().all() {
             let Ok(view) = replica.view().await else { continue };
-            let mut next = view.log_start_offset();
+            let mut next = view.local_start_offset();
             while next < view.log_end_offset()
                 && let Ok(bytes) = replica.read_bytes(next, READ_BYTES).await
                 && let Some(last) = split(&bytes).filter_map(Result::ok).last()

@@ -26,9 +26,13 @@ pub(super) enum Event {
     PowerFailureInCompaction,
     PowerFailureAfterCleanStart,
     Audit,
+    Copy,
+    LocalDeletion,
+    StoreFault,
+    Expiry,
 }
 
-const TEXTS: [(Event, &str); 19] = [
+const TEXTS: [(Event, &str); 23] = [
     (Event::PowerFailure, "power failures"),
     (Event::Delivery, "share groups: records delivered"),
     (Event::Redelivery, "share groups: records delivered again"),
@@ -48,6 +52,10 @@ const TEXTS: [(Event, &str); 19] = [
     (Event::PowerFailureInCompaction, "compaction: power failures in its middle"),
     (Event::PowerFailureAfterCleanStart, "compaction: power failures soon after a clean start"),
     (Event::Audit, "compaction: replicas read from inside"),
+    (Event::Copy, "tiered storage: copies in the store at the end"),
+    (Event::LocalDeletion, "tiered storage: local starts that moved past copied records"),
+    (Event::StoreFault, "tiered storage: faults of the store"),
+    (Event::Expiry, "tiered storage: records deleted by request"),
 ];
 
 /// The counts of one run, or of many. Displayed with one line for each kind of event.

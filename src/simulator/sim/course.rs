@@ -14,6 +14,8 @@ pub(super) struct Features {
     pub(super) compaction: bool,
     /// Some batches are so large that segments fill, and messages come in pieces.
     pub(super) large_batches: bool,
+    /// Some topics are tiered, and keep little on the disks.
+    pub(super) tiering: bool,
 }
 
 /// A kind of step. [`World::step`](super::world::World::step) names the function of each.
@@ -44,6 +46,7 @@ pub(super) enum Step {
     ReturnDisks,
     LosePowerInCompaction,
     LosePowerAfterCleanStart,
+    UpsetStore,
 }
 
 /// The steps of every run, with their weights.
@@ -76,6 +79,7 @@ const WITH_DIRECTORIES: [(Step, usize); 5] = [
 ];
 const WITH_COMPACTION: [(Step, usize); 2] =
     [(Step::LosePowerInCompaction, 3), (Step::LosePowerAfterCleanStart, 2)];
+const WITH_TIERING: [(Step, usize); 1] = [(Step::UpsetStore, 6)];
 
 /// Gives the next step, and knows what has happened so far. None ends the faults.
 pub(super) type Steps = Box<dyn FnMut(&Counts) -> Option<Step> + Send>;
@@ -97,12 +101,14 @@ impl Course {
             directories: has(),
             compaction: has(),
             large_batches: has(),
+            tiering: has(),
         };
         let weighted = COMMON
             .iter()
             .chain(WITH_SHARE_GROUP.iter().filter(|_| features.share_group))
             .chain(WITH_DIRECTORIES.iter().filter(|_| features.directories))
-            .chain(WITH_COMPACTION.iter().filter(|_| features.compaction));
+            .chain(WITH_COMPACTION.iter().filter(|_| features.compaction))
+            .chain(WITH_TIERING.iter().filter(|_| features.tiering));
         let lots: Vec<Step> =
             weighted.flat_map(|(step, weight)| std::iter::repeat_n(*step, *weight)).collect();
         let mut steps = (0..steps).map(move |_| *random.one(&lots));

@@ -49,6 +49,7 @@ impl World {
             Step::ReturnDisks => self.return_disks().await,
             Step::LosePowerInCompaction => self.lose_power_in_compaction().await,
             Step::LosePowerAfterCleanStart => self.lose_power_after_clean_start().await,
+            Step::UpsetStore => self.upset_store(),
         }
         self.pause(300).await;
     }
@@ -282,6 +283,7 @@ impl World {
         self.diary.note("the network is mended, and all disks have room");
         self.network.mend();
         self.homes.iter().for_each(Home::make_room);
+        self.homes.iter().for_each(Home::mend_store);
     }
 
     /// A disk fails once, at whatever comes next.

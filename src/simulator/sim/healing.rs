@@ -18,6 +18,7 @@ impl World {
         self.diary.note("all faults end");
         self.network.mend();
         self.homes.iter().for_each(Home::repair_disks);
+        self.homes.iter().for_each(Home::mend_store);
         self.homes.iter_mut().for_each(|home| home.set_dead_disk(None));
         let before = self.shared.progress.borrow().clone();
         let mut waited = Duration::ZERO;

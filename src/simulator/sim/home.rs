@@ -9,7 +9,7 @@ use actix_rt::Arbiter;
 
 use super::clients::{PLUMS, worker};
 use super::course::Features;
-use super::deliveries;
+use super::{deliveries, tiering};
 use crate::clock::Clock;
 use crate::config::Config;
 use crate::error::Error;
@@ -19,6 +19,7 @@ use crate::metadata::features::ELR_VERSION;
 use crate::node::Environment;
 use crate::node::embedded::Node;
 use crate::node::format::{InitialVoter, Request as Format};
+use crate::object_store::{Faults, Memory};
 use crate::random::Random;
 use crate::transport::Transport;
 use crate::transport::memory::Network;
@@ -116,6 +117,8 @@ pub(super) struct Home {
     site: Site,
     config: Config,
     files: MemoryFiles,
+    /// The remote storage, with the faults that it has for this machine.
+    store: Memory,
     /// Whether a disk has failed the present process, or will.
     pub(super) has_bad_disk: bool,
     /// The log directory whose disk fails at everything, also for later processes.
@@ -127,7 +130,7 @@ pub(super) struct Home {
 
 impl Home {
     /// A machine with formatted directories. Its clock gains `gain` milliseconds in a million.
-    pub(super) fn new(id: NodeId, site: &Site, gain: i64) -> Self {
+    pub(super) fn new(id: NodeId, site: &Site, gain: i64, store: &Memory) -> Self {
         let config = config(id, site);
         let files = MemoryFiles::new();
         let home = Self {
@@ -137,6 +140,7 @@ impl Home {
             site: site.clone(),
             config,
             files,
+            store: store.apart(),
             has_bad_disk: false,
             dead_disk: None,
             is_audit_due: false,
@@ -164,6 +168,7 @@ impl Home {
             clock: self.clock.clone(),
             transport: Transport::Memory(network.host(self.ip)),
             threads: Some([Arbiter::current()].into()),
+            store: Some(self.store.store()),
         };
         self.has_bad_disk = false;
         self.set_dead_disk(self.dead_disk);
@@ -291,6 +296,16 @@ impl Home {
         self.files.fill_under(None);
     }
 
+    /// Sets the faults of the remote storage.
+    pub(super) fn set_store_faults(&self, faults: Faults) {
+        self.store.set_faults(faults);
+    }
+
+    /// Ends them.
+    pub(super) fn mend_store(&self) {
+        self.set_store_faults(Faults::default());
+    }
+
     /// The disk, for faults.
     pub(super) const fn files(&self) -> &MemoryFiles {
         &self.files
@@ -327,6 +342,8 @@ fn config(id: NodeId, site: &Site) -> Config {
         ("group.share.delivery.count.limit", &limit),
     ];
     let settings = settings.into_iter().chain(SETTINGS.iter().copied());
+    let settings =
+        settings.chain(tiering::SETTINGS.iter().copied().filter(|_| site.features.tiering));
     Config::from_map(settings).expect("the settings of a simulated node are sound")
 }
 

@@ -12,6 +12,8 @@ use crate::types::{Offset, TopicPartition};
 struct Records {
     by_offset: BTreeMap<Offset, String>,
     offsets: BTreeMap<String, Offset>,
+    /// Somebody has asked to delete the records below this offset.
+    deleted: Offset,
 }
 
 /// See the module.
@@ -69,7 +71,10 @@ impl Known {
     /// Compares everything that a partition has with everything that is known, and looks at its order.
     pub(super) fn compare(&self, place: &TopicPartition, found: &BTreeMap<Offset, String>) {
         let Some(records) = self.partitions.get(place) else { return };
-        let lost = records.by_offset.iter().find(|(offset, _)| !found.contains_key(offset));
+        let lost = records
+            .by_offset
+            .range(records.deleted..)
+            .find(|(offset, _)| !found.contains_key(offset));
         if let Some((offset, value)) = lost {
             self.diary.find(format!("{place}@{offset}: {value} is lost"));
         }
@@ -85,6 +90,17 @@ impl Known {
                 self.diary.find(format!("{place}@{offset}: {value} comes after a later record"));
             }
         }
+    }
+
+    /// A client is about to ask that the records below `offset` be deleted.
+    pub(super) fn delete(&mut self, place: &TopicPartition, offset: Offset) {
+        let records = self.partitions.entry(place.clone()).or_default();
+        records.deleted = records.deleted.max(offset);
+    }
+
+    /// The first offset of a partition that nobody has asked to delete.
+    pub(super) fn deleted(&self, place: &TopicPartition) -> Offset {
+        self.partitions.get(place).map_or(0, |records| records.deleted)
     }
 
     /// The offset behind the last record that is known of a partition.

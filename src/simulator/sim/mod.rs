@@ -5,11 +5,12 @@
 //!
 //! 1. [`run`] makes a thread in which time, randomness and blocking work follow from the seed. So does the kind of the
 //!    cluster: whether its voters are fixed, its batches synced, and eligible leader replicas known. And so does the
-//!    `course`: the steps, and whether there are a share group, two log directories, and a compacted topic.
+//!    `course`: the steps, and whether there are a share group, two log directories, a compacted topic, and tiered
+//!    storage.
 //! 2. [`world`] starts three nodes and the clients, and takes the steps: `faults` breaks things and brings them back,
 //!    and `aimed`, `directories` and `compaction` wait for the moments at which that hurts most.
-//! 3. After each step `replicas` and `metadata` look into the nodes. `known`, `ledger` and `deliveries` have what
-//!    clients were told.
+//! 3. After each step `replicas` and `metadata` look into the nodes, and `tiering` into the store. `known`, `ledger`
+//!    and `deliveries` have what clients were told.
 //! 4. `healing` ends all faults. The cluster must serve every client again within bounded time.
 //! 5. `verdict` reads everything back and compares it with what is known. `counts` says what has really happened.
 //!
@@ -25,6 +26,8 @@
 //! * A compacted topic has the last committed value of each key, on every replica, and shows no aborted one.
 //! * A share group gets each committed record until it is accepted, rejected or at the delivery limit, and no aborted
 //!   one. Once an acceptance is confirmed, only a leader that does not know of its successor delivers the record again.
+//! * A record of a tiered topic leaves a disk only if a whole copy in the store has it, and leaves the log only by
+//!   request. After all faults every closed segment is copied.
 //! * No process gives itself up while its disks work.
 //!
 //! # How far a seed repeats a run
@@ -80,6 +83,9 @@ mod replicas;
 
 // The thread of a run.
 mod run;
+
+// The store of tiered storage, with its faults and invariants.
+mod tiering;
 
 // Everything that is read back at the end.
 mod verdict;

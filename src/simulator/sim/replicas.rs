@@ -2,6 +2,7 @@
 //! has everything that any leader has ever committed, and each leader epoch has one leader.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use super::clients::LEDGER;
 use super::counts::Event;
@@ -16,7 +17,7 @@ use crate::wire::records::split;
 const READ_BYTES: usize = 1 << 20;
 
 /// A committed batch: its last offset, its leader epoch, and the checksum of its content unless that may change.
-type Committed = (Offset, LeaderEpoch, u32);
+pub(super) type Committed = (Offset, LeaderEpoch, u32);
 
 /// See the module.
 pub(super) struct Replicas {
@@ -53,6 +54,16 @@ impl Replicas {
         self.is_over = true;
         self.compared.clear();
         self.check(homes);
+    }
+
+    /// The committed batches of a partition that begin at these offsets.
+    pub(super) fn committed(
+        &self,
+        id: &TopicIdPartition,
+        offsets: Range<Offset>,
+    ) -> Vec<(Offset, Committed)> {
+        let batches = self.committed.get(id).into_iter().flat_map(|all| all.range(offsets.clone()));
+        batches.map(|(offset, batch)| (*offset, *batch)).collect()
     }
 
     /// Looks at all nodes.
@@ -95,7 +106,7 @@ impl Replicas {
         let is_compacted =
             name.topic == LEDGER || name.topic.starts_with("__") && name.topic != METADATA_TOPIC;
         let from = self.compared.entry((life, id)).or_default();
-        *from = view.log_start_offset().max(*from);
+        *from = view.local_start_offset().max(*from);
         let committed = self.committed.entry(id).or_default();
         while *from < high_watermark {
             let read = view.read(*from, READ_BYTES, true, high_watermark);

@@ -117,7 +117,7 @@ fn only_unanswered_fetches_in_its_time_excuse_a_record_that_nobody_got() {
 #[test]
 fn share_groups_moves_and_compaction_meet_their_faults() {
     let features =
-        Features { share_group: true, directories: true, compaction: true, large_batches: false };
+        Features { share_group: true, directories: true, compaction: true, ..Features::default() };
     let aims = [
         (Step::Wait, Event::Acceptance),
         (Step::KillDisk, Event::DiskDeath),
@@ -142,6 +142,29 @@ fn share_groups_moves_and_compaction_meet_their_faults() {
     for event in aims.map(|(_, event)| event).into_iter().chain(besides) {
         assert!(counts.of(event) > 0, "no {event:?}:\n{counts}");
     }
+}
+
+#[test]
+fn tiered_topics_meet_their_faults() {
+    let features = Features { tiering: true, ..Features::default() };
+    let round = [
+        Step::Wait,
+        Step::UpsetStore,
+        Step::Kill,
+        Step::Wait,
+        Step::Revive,
+        Step::Mend,
+        Step::Wait,
+    ];
+    let mut steps = round.into_iter().cycle().take(20 * round.len()).enumerate();
+    let steps = Box::new(move |counts: &Counts| {
+        let (taken, step) = steps.next()?;
+        (taken < 2 * round.len() || counts.of(Event::LocalDeletion) < 10).then_some(step)
+    });
+    let plan = Plan { seed: number("SEED").unwrap_or(0), steps: 0, is_loud: false, planted: None };
+    let counts = follow(plan, Course { features, steps });
+    let counts = counts.unwrap_or_else(|finding| panic!("{}", text(&finding)));
+    assert!(counts.of(Event::Copy) > 0 && counts.of(Event::LocalDeletion) >= 10, "{counts}");
 }
 
 #[test]

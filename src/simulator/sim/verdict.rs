@@ -95,7 +95,8 @@ impl World {
             LEDGER => self.shared.ledger.borrow().end(),
             _ => self.shared.known.borrow().end(place),
         };
-        let (mut found, mut position, mut failures) = (BTreeMap::new(), 0, 0);
+        let mut position = self.shared.known.borrow().deleted(place);
+        let (mut found, mut failures) = (BTreeMap::new(), 0);
         let mut is_at_end = false;
         while failures < ATTEMPTS {
             let Ok(partition) = client.fetch(place, position, true).await else {

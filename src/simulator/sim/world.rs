@@ -12,6 +12,7 @@ use super::diary::Diary;
 use super::home::{Home, NODES, Site};
 use super::metadata::Metadata;
 use super::replicas::Replicas;
+use super::tiering::Bucket;
 use crate::random::Random;
 use crate::transport::memory::Network;
 
@@ -35,6 +36,7 @@ pub(super) struct World {
     /// The node with a damaged segment, which nobody may have noticed yet.
     pub(super) rotten: Option<usize>,
     replicas: Replicas,
+    pub(super) bucket: Bucket,
     pub(super) metadata: Metadata,
 }
 
@@ -44,13 +46,16 @@ impl World {
         let mut random = Random::new(seed);
         let site = Site::new(&mut random, features);
         let network = Network::new(random.next_u64());
-        let mut home = |id| Home::new(id, &site, random.below(20_000) as i64 - 10_000);
+        let bucket = Bucket::new(diary.clone());
+        let mut home =
+            |id| Home::new(id, &site, random.below(20_000) as i64 - 10_000, &bucket.store);
         let homes = (1..=NODES).map(&mut home).collect();
         diary.note(&site);
         Self {
             shared: Shared::new(&diary, &network, &site),
             site,
             replicas: Replicas::new(diary.clone()),
+            bucket,
             metadata: Metadata::new(diary.clone()),
             diary,
             random,
@@ -87,6 +92,10 @@ impl World {
         // The followers learn what is committed with their next fetch.
         self.pass(Duration::from_secs(1)).await;
         self.replicas.check_again(&self.homes);
+        if self.site.features.tiering {
+            self.wait_for_copies().await;
+            self.bucket.check(&self.homes, &self.replicas, &self.shared.known.borrow(), true);
+        }
         self.homes.iter_mut().for_each(|home| home.is_audit_due = true);
         self.look();
         if !self.diary.has_findings() {
@@ -140,6 +149,9 @@ impl World {
         self.replicas.check(&self.homes);
         self.metadata.check(&self.homes);
         self.shared.deliveries.borrow_mut().check(|place| self.metadata.leader(place));
+        if self.site.features.tiering {
+            self.bucket.check(&self.homes, &self.replicas, &self.shared.known.borrow(), false);
+        }
         if self.site.features.compaction {
             self.audit();
         }

@@ -4,10 +4,14 @@
 use super::{Client, Shared};
 use crate::client::{ClientError, requests};
 use crate::error::ErrorCode;
+use crate::sim::counts::Event;
 use crate::sim::home::Voters;
-use crate::types::{METADATA_TOPIC, NodeId};
+use crate::types::{METADATA_TOPIC, NodeId, Offset, TopicPartition};
 use crate::wire::messages::alter_partition_reassignments::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
+};
+use crate::wire::messages::delete_records::{
+    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
 use crate::wire::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
 use crate::wire::messages::describe_quorum::{self, DescribeQuorumRequest};
@@ -33,6 +37,7 @@ pub(super) async fn run(mut client: Client) {
             2 | 3 => delete_scratch(&mut client).await,
             4 | 5 => move_pears(&mut client).await,
             6 if client.shared.site.voters == Voters::Removed => remove_voter(&mut client).await,
+            7 if client.shared.site.features.tiering => delete_pears(&mut client).await,
             _ => elect(&mut client).await,
         };
         if changed.is_ok() {
@@ -104,6 +109,24 @@ async fn move_pears(client: &mut Client) -> Result<(), ClientError> {
     let answer = client.cluster.ask(&request).await?;
     client.shared.diary.note(format!("{text}: {}", answer.error_code));
     ClientError::check(answer.error_code, None)
+}
+
+/// Deletes some of the older half of the records, so that copies expire.
+async fn delete_pears(client: &mut Client) -> Result<(), ClientError> {
+    let place = TopicPartition::new("pears", 0);
+    let half = client.shared.known.borrow().end(&place) / 2;
+    let offset = client.random.below(half as usize + 1) as Offset;
+    client.shared.known.borrow_mut().delete(&place, offset);
+    client.shared.diary.note(format!("pears are deleted up to {offset}"));
+    let partitions = vec![DeleteRecordsPartition { offset, ..Default::default() }];
+    let topics =
+        vec![DeleteRecordsTopic { name: place.topic.clone(), partitions, ..Default::default() }];
+    let request = DeleteRecordsRequest { topics, timeout_ms: 2_000, ..Default::default() };
+    let answer = client.ask_leader(&place, &request, 2).await?;
+    let code = answer.topics[0].partitions[0].error_code;
+    ClientError::check(code, None).inspect_err(|_| client.cluster.forget_leader(&place))?;
+    client.shared.diary.count(Event::Expiry, 1);
+    Ok(())
 }
 
 async fn elect(client: &mut Client) -> Result<(), ClientError> {

@@ -170,8 +170,10 @@ impl Client {
     /// The pause of a client that every run has. It is twice as long beside the clients of a feature, so that all runs
     /// have about the same traffic, and cost about the same.
     async fn rest(&mut self, most: usize) {
-        let Features { share_group, directories, compaction, .. } = self.shared.site.features;
-        self.pause(if share_group || directories || compaction { 2 * most } else { most }).await;
+        let Features { share_group, directories, compaction, tiering, .. } =
+            self.shared.site.features;
+        let has_feature = share_group || directories || compaction || tiering;
+        self.pause(if has_feature { 2 * most } else { most }).await;
     }
 
     /// The node that leads a partition, as far as the client knows.

@@ -1,16 +1,18 @@
 //! A consumer that reads a partition, and now and then begins again.
 
+use super::topics::is_tiered;
 use super::{Client, LEDGER, records};
-use crate::types::TopicPartition;
+use crate::types::{Offset, TopicPartition};
 
 /// The pause between two fetches, in milliseconds.
 const PAUSE_MS: usize = 800;
 
 /// Reads `place` until the run is over, without open and aborted transactions if only `committed` records count.
 pub(super) async fn run(mut client: Client, place: TopicPartition, committed: bool) {
-    let mut position = 0;
+    let mut position: Offset = 0;
     while !client.is_over() {
         client.rest(PAUSE_MS).await;
+        position = position.max(client.shared.known.borrow().deleted(&place));
         let Ok(partition) = client.fetch(&place, position, committed).await else { continue };
         match records::read(&partition, position) {
             Err(error) => client.shared.diary.find(format!("{place}@{position}: {error}")),
@@ -30,8 +32,9 @@ pub(super) async fn run(mut client: Client, place: TopicPartition, committed: bo
             }
         }
         client.succeeded();
-        // Compaction changes what was read before.
-        if client.random.below(if place.topic == LEDGER { 8 } else { 50 }) == 0 {
+        // Compaction changes what was read before, and old records of tiered topics come from copies.
+        let changes = place.topic == LEDGER || is_tiered(&client.shared.site, &place.topic);
+        if client.random.below(if changes { 8 } else { 50 }) == 0 {
             position = 0;
         }
     }

@@ -28,6 +28,12 @@ fn topics(site: &Site) -> Vec<(&'static str, i32, i16)> {
     topics
 }
 
+/// Whether a topic is tiered: the one that moves between nodes, the one with transactions, and the one without other
+/// replicas.
+pub(super) fn is_tiered(site: &Site, topic: &str) -> bool {
+    site.features.tiering && ["pears", OUTPUT, PLUMS].contains(&topic)
+}
+
 /// All partitions of these topics.
 pub(in crate::sim) fn partitions(site: &Site) -> Vec<TopicPartition> {
     let of = |(topic, count, _)| (0..count).map(move |at| TopicPartition::new(topic, at));
@@ -84,7 +90,14 @@ fn creation(
         PLUMS => &[("flush.messages", "1"), ("min.insync.replicas", "1")],
         _ => &[],
     };
-    let mut request = create(topic, count, settings);
+    let mut settings = settings.to_vec();
+    if is_tiered(&client.shared.site, topic) {
+        // By time even the active segment is rolled, and the disk is often without records.
+        let local =
+            *client.random.one(&[("local.retention.bytes", "1"), ("local.retention.ms", "4000")]);
+        settings.extend([("remote.storage.enable", "true"), ("segment.ms", "5000"), local]);
+    }
+    let mut request = create(topic, count, &settings);
     let created = &mut request.topics[0];
     created.replication_factor = replicas;
     if let Some(node) = client.shared.site.sole_keeper.filter(|_| topic == PLUMS) {

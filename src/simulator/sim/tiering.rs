@@ -1,0 +1,169 @@
+//! Tiered storage in a run: the store with its faults, and the invariants that look into its objects.
+//!
+//! The objects are read as they lie there, without the remote log metadata: a node must not be believed about them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::clients::topics;
+use super::counts::Event;
+use super::diary::Diary;
+use super::home::{BEGINNING, Home};
+use super::known::Known;
+use super::replicas::{Committed, Replicas};
+use super::world::World;
+use crate::clock::Clock;
+use crate::log::view::PartitionView;
+use crate::object_store::{Faults, Memory};
+use crate::types::{Offset, TopicIdPartition, Uuid};
+use crate::wire::records::split;
+
+/// How long the leaders may take to copy their closed segments after all faults.
+const COPYING_MAX: Duration = Duration::from_secs(180);
+const LOOK: Duration = Duration::from_millis(500);
+
+/// The settings of nodes with tiered storage.
+pub(super) const SETTINGS: &[(&str, &str)] = &[
+    ("remote.log.storage.system.enable", "true"),
+    ("remote.log.storage.manager.class.name", "io.aiven.kafka.tieredstorage.RemoteStorageManager"),
+    // The store in memory takes the place of this one.
+    (
+        "rsm.config.storage.backend.class",
+        "io.aiven.kafka.tieredstorage.storage.filesystem.FileSystemStorage",
+    ),
+    ("rsm.config.storage.root", "/bucket"),
+    ("rsm.config.storage.s3.api.call.timeout", "3000"),
+    ("rsm.config.chunk.size", "65536"),
+    ("rlmm.config.remote.log.metadata.topic.num.partitions", "1"),
+    ("rlmm.config.remote.log.metadata.consume.wait.ms", "10000"),
+    ("remote.log.manager.task.interval.ms", "1500"),
+    ("remote.log.manager.task.retry.backoff.max.ms", "3000"),
+    ("log.initial.task.delay.ms", "2000"),
+    ("log.retention.check.interval.ms", "3000"),
+];
+
+/// The store of a run, and how far the replicas were compared with it.
+pub(super) struct Bucket {
+    diary: Diary,
+    pub(super) store: Memory,
+    /// The local start of each replica in a node's life, when it was last looked at.
+    checked: BTreeMap<(Uuid, TopicIdPartition), Offset>,
+}
+
+impl Bucket {
+    /// An empty store.
+    pub(super) fn new(diary: Diary) -> Self {
+        Self { diary, store: Memory::new(Clock::simulated(BEGINNING, 0)), checked: BTreeMap::new() }
+    }
+
+    /// Looks at the records that have left the disks since the last time; with `all`, at all of them again.
+    pub(super) fn check(&mut self, homes: &[Home], replicas: &Replicas, known: &Known, all: bool) {
+        if all {
+            self.checked.clear();
+        }
+        for (home, node) in homes.iter().filter_map(|home| Some((home, home.node.as_ref()?))) {
+            for replica in node.replicas().all().iter().filter(|replica| replica.is_tiered()) {
+                let Some(view) = replica.open_view() else { continue };
+                let (name, deleted) = (&replica.name, known.deleted(&replica.name));
+                let (start, local_start) = (view.log_start_offset(), view.local_start_offset());
+                if start > deleted {
+                    let id = home.id;
+                    self.diary.find(format!(
+                        "{name} starts at {start} on node {id}, and {deleted} was asked for"
+                    ));
+                }
+                let before = self.checked.insert((node.incarnation_id(), replica.id), local_start);
+                let from = before.unwrap_or(0).max(deleted);
+                if from >= local_start {
+                    continue;
+                }
+                self.diary.count(Event::LocalDeletion, usize::from(before.is_some()));
+                let copied = self.batches(&view, replica.id, from);
+                let gone = replicas.committed(&replica.id, from..local_start);
+                if let Some((offset, _)) = gone.into_iter().find(|batch| !copied.contains(batch)) {
+                    let id = home.id;
+                    self.diary.find(format!(
+                        "{name}@{offset} is neither on node {id} nor in a whole copy"
+                    ));
+                }
+            }
+        }
+    }
+
+    /// The batches from `from` on in the whole copies of a partition.
+    fn batches(
+        &self,
+        view: &PartitionView,
+        id: TopicIdPartition,
+        from: Offset,
+    ) -> Vec<(Offset, Committed)> {
+        let folder = format!("{}-{}/{}/", view.topic_partition().topic, id.topic_id, id.partition);
+        let keys = self.store.keys();
+        let stems = keys.iter().filter(|key| key.starts_with(&folder));
+        let stems = stems.filter_map(|key| key.strip_suffix(".rsm-manifest"));
+        let mut found = Vec::new();
+        for bytes in stems.filter_map(|stem| self.store.object(&format!("{stem}.log"))) {
+            for batch in split(&bytes).filter_map(Result::ok) {
+                let header = batch.header();
+                if header.last_offset() >= from && batch.check_crc().is_ok() {
+                    let content = (header.last_offset(), header.partition_leader_epoch, header.crc);
+                    found.push((header.base_offset, content));
+                }
+            }
+        }
+        found
+    }
+}
+
+impl World {
+    /// The store is slow, busy, forgetful or away, for one node or for all, until the next mend.
+    pub(super) fn upset_store(&mut self) {
+        let kinds = [
+            Faults { delay_max: Duration::from_millis(2_500), ..Faults::default() },
+            Faults { busy_percent: 60, ..Faults::default() },
+            Faults { lost_percent: 60, ..Faults::default() },
+            Faults { is_away: true, ..Faults::default() },
+        ];
+        let (faults, only) = (*self.random.one(&kinds), self.random.below(2 * self.homes.len()));
+        let homes =
+            if only < self.homes.len() { &self.homes[only..=only] } else { &self.homes[..] };
+        for home in homes {
+            self.diary.note(format!("the store of node {} has {faults:?}", home.id));
+            home.set_store_faults(faults);
+        }
+        self.diary.count(Event::StoreFault, 1);
+    }
+
+    /// Waits until the leaders have copied the segments that are closed now.
+    pub(super) async fn wait_for_copies(&mut self) {
+        for place in topics::partitions(&self.site) {
+            let view = |world: &Self| {
+                let nodes = world.homes.iter().filter_map(|home| home.node.as_ref());
+                let mut replicas = nodes.filter_map(|node| node.replicas().find(&place));
+                replicas.find(|replica| replica.leads() && replica.is_tiered())?.open_view()
+            };
+            let Some(closed) =
+                view(self).and_then(|view| Some(view.segments().last()?.base_offset()))
+            else {
+                continue;
+            };
+            let copied = |view: &PartitionView| {
+                view.highest_remote_offset().map(|last| view.log_start_offset().max(last + 1))
+            };
+            let mut waited = Duration::ZERO;
+            while view(self).and_then(|view| copied(&view)) < Some(closed)
+                && !self.diary.has_findings()
+            {
+                self.pass(LOOK).await;
+                waited += LOOK;
+                if waited >= COPYING_MAX {
+                    self.diary
+                        .find(format!("{place} is not copied up to {closed} after all faults"));
+                }
+            }
+        }
+        let manifests =
+            self.bucket.store.keys().into_iter().filter(|key| key.ends_with(".rsm-manifest"));
+        self.diary.count(Event::Copy, manifests.count());
+    }
+}
