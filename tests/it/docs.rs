@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use crate::tidy::{crates, modules};
 
-const PAGES: [&str; 14] = [
+const PAGES: [&str; 15] = [
     "README.md",
     "CONTRIBUTING.md",
     "ARCHITECTURE.md",
@@ -20,6 +20,7 @@ const PAGES: [&str; 14] = [
     "docs/performance.md",
     "docs/queues.md",
     "docs/security.md",
+    "docs/tiered-storage.md",
 ];
 
 fn read(path: impl AsRef<Path>) -> String {
