@@ -71,6 +71,11 @@ impl Memory {
         Store::new(self.clone(), Patience::NODE)
     }
 
+    /// The same, but a request fails after `total`, so that a short simulation meets failures.
+    pub fn hasty_store(&self, total: Duration) -> Store {
+        Store::new(self.clone(), Patience { total, attempt: total, ..Patience::NODE })
+    }
+
     /// Sets the faults of all later requests.
     pub fn set_faults(&self, faults: Faults) {
         *self.faults.lock() = faults;

@@ -168,7 +168,7 @@ impl Home {
             clock: self.clock.clone(),
             transport: Transport::Memory(network.host(self.ip)),
             threads: Some([Arbiter::current()].into()),
-            store: Some(self.store.store()),
+            store: Some(self.store.hasty_store(tiering::PATIENCE)),
         };
         self.has_bad_disk = false;
         self.set_dead_disk(self.dead_disk);

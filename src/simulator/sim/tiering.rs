@@ -22,6 +22,9 @@ use crate::wire::records::split;
 const COPYING_MAX: Duration = Duration::from_secs(180);
 const LOOK: Duration = Duration::from_millis(500);
 
+/// How long a node repeats a request to the store.
+pub(super) const PATIENCE: Duration = Duration::from_secs(3);
+
 /// The settings of nodes with tiered storage.
 pub(super) const SETTINGS: &[(&str, &str)] = &[
     ("remote.log.storage.system.enable", "true"),
@@ -32,7 +35,6 @@ pub(super) const SETTINGS: &[(&str, &str)] = &[
         "io.aiven.kafka.tieredstorage.storage.filesystem.FileSystemStorage",
     ),
     ("rsm.config.storage.root", "/bucket"),
-    ("rsm.config.storage.s3.api.call.timeout", "3000"),
     ("rsm.config.chunk.size", "65536"),
     ("rlmm.config.remote.log.metadata.topic.num.partitions", "1"),
     ("rlmm.config.remote.log.metadata.consume.wait.ms", "10000"),

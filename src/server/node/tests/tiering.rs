@@ -112,7 +112,7 @@ impl Site {
             clock: self.clock.clone(),
             transport: Transport::Memory(self.network.host(IP.into())),
             threads: Some([Arbiter::current()].into()),
-            store: Some(self.store.store()),
+            store: Some(self.store.hasty_store(Duration::from_secs(3))),
         };
         self.node =
             Some(Node::start(config(&[&ON[..], &QUICK, extra].concat()), environment).await);
