@@ -123,11 +123,11 @@ impl Rope {
 
 /// Reads a small slice. A large one is sent from its file.
 fn load(slice: &RecordsSlice, copied_bytes: &mut usize) -> io::Result<Loaded> {
-    if let Some(decrypted) = slice.decrypted() {
-        return Ok(Loaded::Shared(decrypted.clone()));
+    if let Some(bytes) = slice.bytes() {
+        return Ok(Loaded::Shared(bytes.clone()));
     }
     let is_large = slice.len > COPY_BYTES_MAX || *copied_bytes + slice.len > COPIED_BYTES_MAX;
-    if let Some(file) = slice.file.as_std().filter(|_| is_large) {
+    if let Some(file) = slice.file().and_then(|file| file.as_std()).filter(|_| is_large) {
         let file = file.clone();
         return Ok(Loaded::File(FilePiece { file, position: slice.position, len: slice.len }));
     }

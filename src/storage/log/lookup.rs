@@ -137,7 +137,7 @@ fn find(
     Ok(None)
 }
 
-fn first_record(
+pub(super) fn first_record(
     batch: &Batch<'_>,
     wanted: impl Fn(&PartialRecord) -> bool,
 ) -> Result<Option<PartialRecord>, Error> {

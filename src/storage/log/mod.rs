@@ -187,6 +187,9 @@ mod rewrite;
 // Cuts a log at its end.
 mod truncate;
 
+// Checks the batches and the indexes of a copy in remote storage.
+pub mod copy;
+
 // Offsets without records at the end of a log.
 mod final_gap;
 
@@ -205,8 +208,8 @@ pub mod cleaner;
 // Puts compacted segments in the place of the old ones.
 mod replace;
 
-// Writes damaged segments anew, with the help of a leader.
-mod repair;
+// Writes damaged segments anew, with the help of a leader or of their copies.
+pub mod repair;
 
 // All log directories of a node.
 pub mod manager;

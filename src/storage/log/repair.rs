@@ -1,4 +1,4 @@
-//! Writes damaged segments of a follower's log anew, without giving up a sound batch.
+//! Writes damaged segments anew, without giving up a sound batch.
 //!
 //! The new file gets the records of the segment in their order: the log's own ones as far as they are sound, and the
 //! leader's in place of the damaged ones. Then it replaces the segment as a compacted one does (`replace`). So a crash
@@ -10,10 +10,14 @@
 //!                            ▲ Log::repair_offset, until the leader has answered
 //! ```
 //!
+//! A follower does so step by step in its log ([`Log::repair`]). Any replica can take the batches from copies in remote
+//! storage instead, beside its log, which goes on meanwhile ([`Mending`]). Only one of the two runs at a time, because
+//! their files have the same names.
+//!
 //! Compacted logs are not repaired: the leader may have fewer records, and the cleaner's files have the same names.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 
@@ -41,6 +45,49 @@ pub(super) struct Repairs {
     copying: Option<Box<Copying>>,
     /// The offset that the leader was asked for last, and the count of errors before that.
     asked: (Option<Offset>, u32),
+    /// Alive while there is a [`Mending`].
+    mending: Weak<()>,
+}
+
+/// A segment that is written anew with the batches of its copies. Its methods wait for the disk. If it is dropped, its
+/// files are removed.
+#[derive(Debug)]
+pub struct Mending {
+    /// None once it is finished.
+    copying: Option<Copying>,
+    start: Offset,
+    epochs: Epochs,
+    truncations: u64,
+    _running: Arc<()>,
+}
+
+impl Mending {
+    /// Takes `records`, which begin at the offset that the last call gave, and then the segment's own sound ones. Gives
+    /// the next offset that is needed; none when the segment is whole.
+    pub fn advance(&mut self, records: &Bytes) -> Result<Option<Offset>, Error> {
+        let Some(copying) = &mut self.copying else { return Ok(None) };
+        if let Some(why) = copying.copy_theirs(records, self.start, &self.epochs)? {
+            return Err(Error::Corrupt(format!("the copy does not repair the segment: {why}")));
+        }
+        // Damage ends a step early, and so does the limit of a step.
+        let mut before = None;
+        while before != Some(copying.wanted) && !copying.wanted.is_done(self.start) {
+            before = Some(copying.wanted);
+            copying.copy_own(self.start, &self.epochs)?;
+        }
+        if !copying.wanted.is_done(self.start) {
+            return Ok(Some(copying.wanted.next(self.start)));
+        }
+        copying.complete().map(|()| None)
+    }
+}
+
+impl Drop for Mending {
+    fn drop(&mut self) {
+        if let Some(copying) = self.copying.take() {
+            copying.output.discard();
+        }
+    }
 }
 
 /// A segment that is written anew.
@@ -160,6 +207,9 @@ impl Log {
         if self.settings.compact || self.was_compacted || self.gap.is_some() {
             return Ok(false);
         }
+        if self.repairs.mending.strong_count() > 0 {
+            return Ok(false);
+        }
         if self.repairs.copying.is_none() {
             self.repairs.damaged.extend(damaged);
         }
@@ -170,10 +220,43 @@ impl Log {
         Ok(next.is_none() || errors - before < ERRORS_MAX)
     }
 
+    /// Begins to write the closed segment with `offset` anew. None if there is no such segment, or if other work is in
+    /// the way. Waits for the disk.
+    pub fn begin_mending(&mut self, offset: Offset) -> Result<Option<Mending>, Error> {
+        self.check_usable()?;
+        let is_busy = self.repairs.copying.is_some() || self.repairs.mending.strong_count() > 0;
+        if is_busy || self.settings.compact || self.was_compacted || self.gap.is_some() {
+            return Ok(None);
+        }
+        let segments = self.view.segments();
+        let old = segments.iter().rfind(|segment| segment.base_offset() <= offset);
+        let Some(base_offset) = old.map(|old| old.base_offset()) else { return Ok(None) };
+        let Some(copying) = self.copying_of(base_offset)? else { return Ok(None) };
+        let running = Arc::new(());
+        self.repairs.mending = Arc::downgrade(&running);
+        Ok(Some(Mending {
+            copying: Some(copying),
+            start: self.local_start_offset(),
+            epochs: self.view.epochs(),
+            truncations: self.truncations,
+            _running: running,
+        }))
+    }
+
+    /// Puts a whole segment in the place of the damaged one. False if the log has changed too much in the meantime.
+    /// Waits for the disk.
+    pub fn finish_mending(&mut self, mut mending: Mending, now: Millis) -> Result<bool, Error> {
+        let is_valid = mending.truncations == self.truncations && !self.was_compacted;
+        match mending.copying.take_if(|copying| is_valid && copying.wanted.is_done(mending.start)) {
+            Some(copying) => self.swap_in(copying, now),
+            None => Ok(false),
+        }
+    }
+
     /// The next offset that a repair needs from the leader; none if there is no repair.
     pub fn repair_offset(&self) -> Option<Offset> {
         let copying = self.repairs.copying.as_ref()?;
-        Some(copying.wanted.next(self.log_start_offset()))
+        Some(copying.wanted.next(self.local_start_offset()))
     }
 
     /// Goes on with a repair, given the leader's records from [`Log::repair_offset`] on, and its high watermark. Waits
@@ -186,7 +269,7 @@ impl Log {
     ) -> Result<(), Error> {
         self.check_usable()?;
         let before = self.repair_offset();
-        let (start, epochs) = (self.log_start_offset(), self.view.epochs());
+        let (start, epochs) = (self.local_start_offset(), self.view.epochs());
         let Some(copying) = &mut self.repairs.copying else { return Ok(()) };
         let misfit = copying.copy_theirs(records, start, &epochs)?;
         self.copy_own_records(now)?;
@@ -203,7 +286,8 @@ impl Log {
 
     /// Gives up the repair, if there is one. The segments stay as they are.
     pub fn stop_repair(&mut self) {
-        if let Some(copying) = std::mem::take(&mut self.repairs).copying {
+        let rest = Repairs { mending: self.repairs.mending.clone(), ..Repairs::default() };
+        if let Some(copying) = std::mem::replace(&mut self.repairs, rest).copying {
             let Copying { output, .. } = *copying;
             output.discard();
         }
@@ -213,7 +297,7 @@ impl Log {
     fn copy_own_records(&mut self, now: Millis) -> Result<(), Error> {
         loop {
             self.begin_copying(now)?;
-            let (start, epochs) = (self.log_start_offset(), self.view.epochs());
+            let (start, epochs) = (self.local_start_offset(), self.view.epochs());
             let Some(copying) = &mut self.repairs.copying else { return Ok(()) };
             copying.copy_own(start, &epochs)?;
             if !copying.wanted.is_done(start) {
@@ -232,50 +316,55 @@ impl Log {
                 // Only a closed segment can be replaced.
                 self.roll(None, now)?;
             }
-            let segments = self.view.segments();
-            let at = segments.partition_point(|segment| segment.base_offset() < base_offset);
-            let (Some(old), Some(next)) = (segments.get(at), segments.get(at + 1)) else {
-                continue;
-            };
-            if old.base_offset() != base_offset {
-                // Retention has deleted it.
-                continue;
-            }
-            remove_leftovers(&self.place)?;
-            let interval = u64::from(self.settings.index_interval_bytes);
-            let master = self.place.master_for_copies(&self.settings)?;
-            let output = Output::create(&self.place, base_offset, interval, master.as_ref())?;
-            let wanted = Wanted { copied: base_offset, end: next.base_offset() };
-            self.repairs.copying = Some(Box::new(Copying { old: old.clone(), wanted, output }));
+            self.repairs.copying = self.copying_of(base_offset)?.map(Box::new);
         }
         Ok(())
     }
 
-    /// Puts the copy in the place of the damaged segment.
+    /// Creates the new files for the closed segment at `base_offset`. None if retention has deleted it.
+    fn copying_of(&mut self, base_offset: Offset) -> Result<Option<Copying>, Error> {
+        let segments = self.view.segments();
+        let found = segments.windows(2).find(|pair| pair[0].base_offset() == base_offset);
+        let Some([old, next]) = found else { return Ok(None) };
+        remove_leftovers(&self.place)?;
+        let interval = u64::from(self.settings.index_interval_bytes);
+        let master = self.place.master_for_copies(&self.settings)?;
+        let output = Output::create(&self.place, base_offset, interval, master.as_ref())?;
+        let wanted = Wanted { copied: base_offset, end: next.base_offset() };
+        Ok(Some(Copying { old: old.clone(), wanted, output }))
+    }
+
+    /// Completes the copy, and puts it in the place of the damaged segment.
     fn finish_copying(&mut self, now: Millis) -> Result<(), Error> {
         let Some(mut copying) = self.repairs.copying.take() else { return Ok(()) };
-        let is_deleted = copying.wanted.end <= self.log_start_offset();
+        let is_deleted = copying.wanted.end <= self.local_start_offset();
         let completed = if is_deleted { Ok(()) } else { copying.complete() };
-        let Copying { old, output, .. } = *copying;
         if is_deleted || completed.is_err() {
-            output.discard();
+            copying.output.discard();
             return completed;
         }
+        self.swap_in(*copying, now).map(drop)
+    }
+
+    /// Replaces the damaged segment by complete files. False if it is gone.
+    fn swap_in(&mut self, copying: Copying, now: Millis) -> Result<bool, Error> {
+        let Copying { old, output, .. } = copying;
         let (path, replacement) = (old.path(names::LOG), output.replace(vec![old]));
-        // A truncation ends the repair.
+        // The caller knows that the log was not truncated.
         self.truncations_before_cleaning = self.truncations;
         if !self.begin_replacing(&replacement)? {
             replacement.discard();
-            return Ok(());
+            return Ok(false);
         }
         if let Err(error) = replacement.sync_names() {
             self.abandon_replacing(&replacement);
             return Err(error);
         }
-        if self.finish_replacing(&replacement, now)? {
+        let is_replaced = self.finish_replacing(&replacement, now)?;
+        if is_replaced {
             tracing::info!(path = %path.display(), "a damaged segment is repaired");
         }
-        Ok(())
+        Ok(is_replaced)
     }
 }
 

@@ -31,7 +31,7 @@ use crate::wire::message::Message;
 use crate::wire::stored::aborted_txn::AbortedTxn as Stored;
 
 /// The size of an entry in the file, in bytes.
-const SIZE: usize = 34;
+pub(super) const SIZE: usize = 34;
 
 /// A transaction that was aborted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -171,7 +171,7 @@ pub(super) fn encode(entries: &[AbortedTxn]) -> Vec<u8> {
 }
 
 /// The entries in a file, up to the first invalid one.
-fn parse(bytes: &[u8]) -> Vec<AbortedTxn> {
+pub(super) fn parse(bytes: &[u8]) -> Vec<AbortedTxn> {
     let mut entries: Vec<AbortedTxn> = Vec::new();
     for entry in bytes.chunks_exact(SIZE).map_while(AbortedTxn::decode) {
         if entries.last().is_some_and(|last| last.last_offset >= entry.last_offset) {

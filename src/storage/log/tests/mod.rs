@@ -28,6 +28,7 @@ mod failures;
 mod indexes;
 mod kafka;
 mod manager;
+mod mending;
 mod model;
 mod shortage;
 mod stable;

@@ -57,14 +57,16 @@ impl<'a> BatchWalk<'a> {
     }
 
     fn next_in(&mut self, slice: &'a RecordsSlice) -> Result<Option<BatchHeader>, Error> {
-        if let Some(bytes) = slice.decrypted() {
-            let left = bytes.get(self.from..).unwrap_or_default();
-            return BatchHeader::parse(left).map_err(|error| Error::Corrupt(error.to_string()));
-        }
+        let file = match &slice.form {
+            Form::Plain(file) | Form::Encrypted(file, _) => &**file,
+            Form::InMemory(bytes) => {
+                let left = bytes.get(self.from..).unwrap_or_default();
+                return BatchHeader::parse(left).map_err(|error| Error::Corrupt(error.to_string()));
+            }
+        };
         let end = slice.position + slice.len as u64;
-        let scanner = self
-            .scanner
-            .get_or_insert_with(|| Scanner::headers(&*slice.file, slice.position, end, 0));
+        let scanner =
+            self.scanner.get_or_insert_with(|| Scanner::headers(file, slice.position, end, 0));
         match scanner.next_header() {
             Ok(found) => Ok(found.map(|found| found.header)),
             Err(Bad::Io(error)) => Err(error.into()),
@@ -88,11 +90,11 @@ pub fn slices_of(slices: &[RecordsSlice], batches: &[PlacedBatch]) -> Vec<Record
 
 fn part(slice: &RecordsSlice, from: usize, end: usize) -> RecordsSlice {
     let form = match &slice.form {
-        Form::Decrypted(bytes) => Form::Decrypted(bytes.slice(from..end.min(bytes.len()))),
+        Form::InMemory(bytes) => Form::InMemory(bytes.slice(from..end.min(bytes.len()))),
         form => form.clone(),
     };
     let position = slice.position + from as u64;
-    RecordsSlice { file: slice.file.clone(), position, len: end - from, form }
+    RecordsSlice { position, len: end - from, form }
 }
 
 #[cfg(test)]
@@ -136,7 +138,7 @@ mod tests {
             .map(|slice| {
                 let mut bytes = Vec::new();
                 slice.read_into(&mut bytes).unwrap();
-                RecordsSlice { form: Form::Decrypted(bytes.into()), ..slice.clone() }
+                RecordsSlice::in_memory(bytes.into())
             })
             .collect();
         for slices in [slices, decrypted] {

@@ -21,11 +21,9 @@ const SLICES_MAX: usize = 16;
 /// decrypted in memory.
 const DECRYPTED_MAX: usize = 4 << 20;
 
-/// A run of whole batches in a file.
+/// A run of whole batches, in a file or in memory.
 #[derive(Clone, Debug)]
 pub struct RecordsSlice {
-    /// The file. It stays open as long as the slice exists.
-    pub file: Arc<dyn File>,
     /// The position of the first batch, in bytes.
     pub position: u64,
     /// The length in bytes.
@@ -33,56 +31,69 @@ pub struct RecordsSlice {
     pub(super) form: Form,
 }
 
-/// The form of the batches of a slice.
+/// The form of the batches of a slice. Its file stays open as long as the slice exists.
 #[derive(Clone, Debug)]
 pub(super) enum Form {
     /// They are in the file as they are served.
-    Plain,
+    Plain(Arc<dyn File>),
     /// Some may be encrypted, with keys that are in this place.
-    Encrypted(Arc<Place>),
-    /// These are the plain batches. The file is not needed any more.
-    Decrypted(Bytes),
+    Encrypted(Arc<dyn File>, Arc<Place>),
+    /// These are the plain batches: decrypted ones, or those of a copy in remote storage.
+    InMemory(Bytes),
 }
 
 impl RecordsSlice {
     /// Plain batches in a file.
     pub const fn new(file: Arc<dyn File>, position: u64, len: usize) -> Self {
-        Self { file, position, len, form: Form::Plain }
+        Self { position, len, form: Form::Plain(file) }
+    }
+
+    /// Plain batches in memory.
+    pub const fn in_memory(bytes: Bytes) -> Self {
+        Self { position: 0, len: bytes.len(), form: Form::InMemory(bytes) }
+    }
+
+    /// The file, unless the batches are in memory.
+    pub const fn file(&self) -> Option<&Arc<dyn File>> {
+        match &self.form {
+            Form::Plain(file) | Form::Encrypted(file, _) => Some(file),
+            Form::InMemory(_) => None,
+        }
     }
 
     /// Whether batches may be encrypted: see [`decrypt`].
     pub const fn is_encrypted(&self) -> bool {
-        matches!(self.form, Form::Encrypted(_))
+        matches!(self.form, Form::Encrypted(..))
     }
 
     /// The batches, if they are in memory.
-    pub const fn decrypted(&self) -> Option<&Bytes> {
-        if let Form::Decrypted(bytes) = &self.form { Some(bytes) } else { None }
+    pub const fn bytes(&self) -> Option<&Bytes> {
+        if let Form::InMemory(bytes) = &self.form { Some(bytes) } else { None }
     }
 
     /// Appends the plain batches to `out`.
     pub fn read_into(&self, out: &mut Vec<u8>) -> io::Result<()> {
         match &self.form {
-            Form::Plain => self.read_file(out),
-            Form::Encrypted(place) => {
+            Form::Plain(file) => self.read_file(&**file, out),
+            Form::Encrypted(file, place) => {
                 let mut stored = Vec::new();
-                self.read_file(&mut stored)?;
+                self.read_file(&**file, &mut stored)?;
                 place.decrypt(&stored, out).map_err(|error| match error {
                     Error::Io(error) => error,
                     error => io::Error::new(io::ErrorKind::InvalidData, error.to_string()),
                 })
             }
-            Form::Decrypted(bytes) => {
+            Form::InMemory(bytes) => {
                 out.extend_from_slice(bytes);
                 Ok(())
             }
         }
     }
 
-    fn read_file(&self, out: &mut Vec<u8>) -> io::Result<()> {
+    fn read_file(&self, file: &dyn File, out: &mut Vec<u8>) -> io::Result<()> {
         let from = out.len();
         out.resize(from + self.len, 0);
-        let read = read_exact_at(&*self.file, &mut out[from..], self.position);
+        let read = read_exact_at(file, &mut out[from..], self.position);
         if read.is_err() {
             out.truncate(from);
         }
@@ -95,17 +106,16 @@ impl RecordsSlice {
 pub fn decrypt(slices: Vec<RecordsSlice>) -> Result<Vec<RecordsSlice>, Error> {
     let mut plain = Vec::with_capacity(slices.len());
     for slice in slices {
-        let Form::Encrypted(place) = &slice.form else {
+        let Form::Encrypted(file, place) = &slice.form else {
             plain.push(slice);
             continue;
         };
         let (mut stored, mut bytes) = (Vec::new(), Vec::with_capacity(slice.len));
-        slice.read_file(&mut stored)?;
+        slice.read_file(&**file, &mut stored)?;
         let decrypted = place.decrypt(&stored, &mut bytes);
         let has_some = !bytes.is_empty() || !plain.is_empty();
         if !bytes.is_empty() {
-            let (len, form) = (bytes.len(), Form::Decrypted(bytes.into()));
-            plain.push(RecordsSlice { len, form, ..slice });
+            plain.push(RecordsSlice::in_memory(bytes.into()));
         }
         match decrypted {
             Ok(()) => {}
@@ -166,12 +176,12 @@ impl FetchData {
             len = usize::try_from(sound.end - position).unwrap_or(usize::MAX);
             next_offset = sound.next_offset;
         }
-        let place = segment.place();
+        let (place, file) = (segment.place(), segment.file()?);
         let form = match place.data_keys.in_use() {
-            true => Form::Encrypted(place.clone()),
-            false => Form::Plain,
+            true => Form::Encrypted(file, place.clone()),
+            false => Form::Plain(file),
         };
-        self.slices.push(RecordsSlice { file: segment.file()?, position, len, form });
+        self.slices.push(RecordsSlice { position, len, form });
         self.next_offset = next_offset;
         Ok(checked.is_none())
     }
