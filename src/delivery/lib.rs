@@ -7,8 +7,8 @@ use vltava_network::client;
 #[cfg(test)]
 use vltava_protocol::random;
 use vltava_protocol::{clock, error, java, re2, types, wire};
-use vltava_replicas::{coordinator, partition};
-use vltava_runtime::{blocking, config, faults, metrics, supervision};
+use vltava_replicas::{coordinator, partition, remote_read};
+use vltava_runtime::{config, faults, metrics, supervision};
 use vltava_storage::log;
 #[cfg(test)]
 use vltava_testing as testing;

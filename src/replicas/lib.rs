@@ -17,6 +17,9 @@ pub mod remote_log;
 // The replicas of this node: one actor writes each, and a manager creates and removes them.
 pub mod partition;
 
+// Reads records from their copies in remote storage.
+pub mod remote_read;
+
 // The replicas that follow other brokers: copies their leaders' records.
 pub mod replication;
 

@@ -8,7 +8,7 @@ use vltava_network::{client, http, sasl, tls, transport};
 use vltava_protocol::random;
 use vltava_protocol::{clock, error, java, principal, types, wire};
 use vltava_quorum::{controller, raft};
-use vltava_replicas::{coordinator, partition, remote_log, replication};
+use vltava_replicas::{coordinator, partition, remote_log, remote_read, replication};
 use vltava_runtime::{blocking, config, faults, logging, metrics, supervision};
 use vltava_storage::log;
 #[cfg(test)]

@@ -9,7 +9,7 @@ use vltava_protocol::{clock, error, java, types, wire};
 #[cfg(test)]
 use vltava_protocol::{principal, random};
 use vltava_quorum::{controller, raft};
-use vltava_replicas::{coordinator, partition, remote_log, replication};
+use vltava_replicas::{coordinator, partition, remote_log, remote_read, replication};
 use vltava_requests::{api, audit, broker, net, telemetry};
 #[cfg(test)]
 use vltava_runtime::faults;

@@ -18,6 +18,7 @@ use crate::error::ErrorCode;
 use crate::group::share::settings::{OffsetReset, ShareSettings};
 use crate::log::waiters::Watch;
 use crate::partition::replica::Replica;
+use crate::remote_read::first_since;
 use crate::types::{LeaderEpoch, NONE, Offset};
 use crate::wire::messages::read_share_group_state::{
     PartitionData, PartitionResult, ReadShareGroupStateRequest, ReadStateData,
@@ -168,7 +169,7 @@ async fn look(
 async fn first_start(
     node: &Surroundings,
     group: &str,
-    replica: &Replica,
+    replica: &Arc<Replica>,
     leader_epoch: LeaderEpoch,
 ) -> Result<Offset, ErrorCode> {
     let settings = ShareSettings::of(&node.config.load()).of_group(&node.image.load(), group);
@@ -182,9 +183,15 @@ async fn first_start(
     until_committed_is_known(replica, leader_epoch).await?;
     let end = view.high_watermark();
     let Some(since) = since else { return Ok(end) };
-    let search = crate::blocking::spawn_blocking(move || view.offset_for_timestamp(since));
-    let found = search.await.map_err(|_| ErrorCode::UnknownServerError)?;
-    let found = found.map_err(|failed| replica.search_failed(&failed))?;
+    let search =
+        first_since(&node.table, (replica, &view), since, |one| replica.search_failed(one));
+    let found = Box::pin(search).await.map_err(|code| match code {
+        // Members wait on until remote storage can be searched.
+        ErrorCode::ReplicaNotAvailable | ErrorCode::KafkaStorageError if replica.is_tiered() => {
+            ErrorCode::OffsetNotAvailable
+        }
+        code => code,
+    })?;
     // Without such a record the group begins with the next one that is written.
     Ok(found.map_or(end, |found| found.offset.min(end)))
 }

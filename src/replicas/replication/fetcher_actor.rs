@@ -21,10 +21,10 @@ use super::damage::{find_damage, take_damage, truncate_damaged};
 use super::link::Link;
 use super::machine::Machine;
 use super::messages::{EARLIEST, Follower, LATEST, range_of};
-use super::position::{Failure, Followed, Job, LeaderRange, Position, Task};
+use super::position::{Failure, Followed, Job, LeaderRange, Moved, Position, Task};
 use super::quota::{self, ReplicationQuota};
 use super::targets::{FetcherId, Target};
-use super::{evicting, follower_log};
+use super::{evicting, follower_log, tiered};
 use crate::client::{ClientError, Connection, Route};
 use crate::clock::Clock;
 use crate::config::Config;
@@ -117,6 +117,10 @@ enum Done {
         pause: Millis,
     },
     Ranges(Vec<(TopicIdPartition, LeaderEpoch, Result<LeaderRange, ErrorCode>)>),
+    /// The leader has said where partitions go on whose next records are in remote storage.
+    Targets(Vec<(Moved, Result<tiered::Target, ErrorCode>)>),
+    /// Remote storage has answered for one of them.
+    Resumed(Moved, Result<Task, ErrorCode>),
 }
 
 /// The state of a fetcher.
@@ -200,6 +204,7 @@ impl Fetching {
         for job in self.machine.take_jobs() {
             self.working.spawn_local(work(self.spec.clone(), self.counts.clone(), job));
         }
+        self.ask_targets();
         let astray = self.machine.take_astray();
         if astray.is_empty() {
             return;
@@ -218,6 +223,24 @@ impl Fetching {
         }
     }
 
+    /// Asks the leader about the partitions whose next records are in remote storage.
+    fn ask_targets(&mut self) {
+        let moved = self.machine.take_moved();
+        if moved.is_empty() {
+            return;
+        }
+        let Some(connection) = self.link.connection().cloned() else {
+            let now = self.now();
+            moved
+                .iter()
+                .for_each(|one| self.machine.resume(one, Err(ErrorCode::NetworkException), now));
+            return;
+        };
+        let skips_copied = self.spec.config.load().follower_fetch_last_tiered_offset_enable();
+        let asking = tiered::ask_targets(self.link.follower, connection, moved, skips_copied);
+        self.working.spawn_local(async move { Done::Targets(asking.await) });
+    }
+
     fn done(&mut self, done: Result<Done, JoinError>) {
         let now = self.now();
         match done {
@@ -229,6 +252,16 @@ impl Fetching {
                     self.machine.ranged(id, epoch, range, now);
                 }
             }
+            Ok(Done::Targets(targets)) => {
+                for (moved, target) in targets {
+                    let spec = self.spec.clone();
+                    self.working.spawn_local(async move {
+                        let task = async { tiered::next_task(&spec, &moved, target?).await }.await;
+                        Done::Resumed(moved, task)
+                    });
+                }
+            }
+            Ok(Done::Resumed(moved, task)) => self.machine.resume(&moved, task, now),
             // A panic in one of them is one of this actor. Nothing else ends them early.
             Err(error) => {
                 if let Ok(panic) = error.try_into_panic() {

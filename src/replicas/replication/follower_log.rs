@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-use super::position::{EpochEnd, LeaderOffsets, LeaderRange, Position, Task};
+use super::position::{Beginning, EpochEnd, LeaderOffsets, LeaderRange, Position, Task};
 use crate::error::{ApiError, Error, ErrorCode};
 use crate::faults;
 use crate::log::Log;
@@ -19,7 +19,7 @@ pub fn position(log: &Log) -> Position {
     let start = log.log_start_offset();
     let end = match log.repair_offset() {
         Some(damaged) => damaged,
-        None => log.gap().map_or(log.log_end_offset(), |gap| gap.max(start)),
+        None => log.gap().map_or(log.log_end_offset(), |gap| gap.max(log.local_start_offset())),
     };
     Position {
         start,
@@ -115,6 +115,8 @@ pub fn carry_out(
             truncate(log, offset, now)?;
         }
         Task::Realign(leader) => realign(log, before.end, leader, leader_epoch, now)?,
+        Task::Begin { after, .. } if (before.end, before.epoch) != (after.end, after.epoch) => {}
+        Task::Begin { beginning, .. } => begin(log, *beginning, now)?,
     }
     Ok(position(log))
 }
@@ -138,9 +140,16 @@ fn repair(log: &mut Log, task: Task, before: &Position, now: Millis) -> Result<(
                 false => Err(without_effect("the range")),
             }
         }
-        Task::Truncate(_) => Err(without_effect("the damaged records")),
+        Task::Truncate(_) | Task::Begin { .. } => Err(without_effect("the damaged records")),
         Task::Locate => Ok(()),
     }
+}
+
+fn begin(log: &mut Log, beginning: Beginning, now: Millis) -> Result<(), Error> {
+    let Beginning { log_start, offset, epochs, producers } = beginning;
+    tracing::info!(partition = %log.topic_partition(), end = log.log_end_offset(), offset, log_start,
+        "the next records are in remote storage: the log begins anew behind a copy");
+    log.begin_from_copy(log_start, offset, epochs, &producers, now)
 }
 
 fn without_effect(what: &str) -> Error {

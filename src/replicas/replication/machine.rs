@@ -8,6 +8,7 @@
 //!  assigned ─▶ Busy ── position known ──▶ Ready ── records, or logs differ ──▶ Busy (append, truncate) ─▶ Ready
 //!               ▲                          │ │
 //!               │                          │ ╰─ OFFSET_OUT_OF_RANGE ──▶ Busy (ask for the leader's range, realign)
+//!               │                          ├─ OFFSET_MOVED_TO_TIERED_STORAGE ──▶ Moved (find a copy) ─▶ Busy (begin)
 //!               ╰── Delayed ◀── any error ─┤
 //!                                          ╰─ FENCED_LEADER_EPOCH ──▶ Outdated, until the metadata is newer
 //! ```
@@ -24,7 +25,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use imbl::OrdMap;
 
 use super::position::{
-    EpochEnd, Failure, Followed, Job, LeaderOffsets, LeaderRange, Position, Task,
+    EpochEnd, Failure, Followed, Job, LeaderOffsets, LeaderRange, Moved, Position, Task,
 };
 use super::session::{Asked, Outline, Session};
 use crate::error::ErrorCode;
@@ -56,6 +57,8 @@ enum Phase {
     Busy,
     /// Busy too: records are on their way to its log.
     Writing,
+    /// The leader and remote storage are asked how it goes on. No request waits for that.
+    Moved,
     /// It is part of the next request.
     Ready,
     /// It is tried again at this time.
@@ -92,6 +95,8 @@ pub struct Machine {
     jobs: Vec<Job>,
     /// The partitions whose range the leader must be asked for.
     astray: Vec<TopicIdPartition>,
+    /// The partitions whose next records are in remote storage.
+    moved: Vec<Moved>,
     /// The number of partitions in each of these phases.
     busy: usize,
     writing: usize,
@@ -113,6 +118,7 @@ impl Machine {
             delayed: BTreeSet::new(),
             jobs: Vec::new(),
             astray: Vec::new(),
+            moved: Vec::new(),
             busy: 0,
             writing: 0,
             ready: 0,
@@ -161,14 +167,14 @@ impl Machine {
             Phase::Writing => self.writing -= 1,
             Phase::Ready => self.ready -= 1,
             Phase::Delayed(until) => drop(self.delayed.remove(&(until, id))),
-            Phase::Outdated => {}
+            Phase::Moved | Phase::Outdated => {}
         }
         match phase {
             Phase::Busy => self.busy += 1,
             Phase::Writing => self.writing += 1,
             Phase::Ready => self.ready += 1,
             Phase::Delayed(until) => drop(self.delayed.insert((until, id))),
-            Phase::Outdated => {}
+            Phase::Moved | Phase::Outdated => {}
         }
         self.changed.insert(id);
     }
@@ -216,6 +222,11 @@ impl Machine {
     pub(crate) fn take_astray(&mut self) -> Vec<(TopicIdPartition, Followed)> {
         let astray = std::mem::take(&mut self.astray).into_iter();
         astray.filter_map(|id| Some((id, self.partitions.get(&id)?.followed.clone()))).collect()
+    }
+
+    /// The partitions whose next records are in remote storage, since the last call.
+    pub(crate) fn take_moved(&mut self) -> Vec<Moved> {
+        std::mem::take(&mut self.moved)
     }
 
     /// The time of the next call to [`Machine::wake`]; none without a reason for one.
@@ -333,6 +344,11 @@ impl Machine {
                 self.enter_busy(id, Phase::Busy, now);
                 return self.astray.push(id);
             }
+            Some(ErrorCode::OffsetMovedToTieredStorage) => {
+                let (followed, position) = (partition.followed.clone(), partition.position);
+                self.moved.push(Moved { id, followed, position, errors: partition.errors });
+                return self.enter(id, Phase::Moved);
+            }
             Some(code) => {
                 report(partition, id, code);
                 return self.delay(id, now);
@@ -404,8 +420,21 @@ impl Machine {
         if !partition.is_busy() || partition.followed.leader_epoch != leader_epoch {
             return;
         }
-        match range {
-            Ok(range) => self.hand_out(id, Task::Realign(range), now),
+        self.go_on(id, range.map(Task::Realign), now);
+    }
+
+    /// The task is known with which a partition goes on whose next records are in remote storage.
+    pub(crate) fn resume(&mut self, moved: &Moved, task: Result<Task, ErrorCode>, now: Millis) {
+        let is_waiting =
+            |one: &Partition| one.phase == Phase::Moved && one.followed == moved.followed;
+        if self.partitions.get(&moved.id).is_some_and(is_waiting) {
+            self.go_on(moved.id, task, now);
+        }
+    }
+
+    fn go_on(&mut self, id: TopicIdPartition, task: Result<Task, ErrorCode>, now: Millis) {
+        match task {
+            Ok(task) => self.hand_out(id, task, now),
             Err(ErrorCode::FencedLeaderEpoch) => self.enter(id, Phase::Outdated),
             Err(_) => self.delay(id, now),
         }

@@ -6,7 +6,8 @@ use super::position::{Followed, LeaderRange};
 use super::session::Outline;
 use crate::config::Config;
 use crate::error::ErrorCode;
-use crate::types::{Millis, NodeId, Offset, TopicIdPartition};
+use crate::log::epochs::EpochEntry;
+use crate::types::{Millis, NodeId, TopicIdPartition};
 use crate::wire::messages::fetch::{
     FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState,
 };
@@ -141,18 +142,20 @@ impl Follower {
     }
 }
 
-/// The offset of one partition in a response to [`Follower::list_offsets`].
-fn offset_in(
+/// The offset of one partition in a response to [`Follower::list_offsets`], with its leader epoch.
+pub(super) fn found_in(
     response: &ListOffsetsResponse,
     id: &TopicIdPartition,
     followed: &Followed,
-) -> Result<Offset, ErrorCode> {
+) -> Result<EpochEntry, ErrorCode> {
     let topic = response.topics.iter().find(|topic| *topic.name == *followed.topic);
     let mut partitions = topic.into_iter().flat_map(|topic| &topic.partitions);
     let found = partitions.find(|one| one.partition_index == id.partition);
     let found = found.ok_or(ErrorCode::UnknownTopicOrPartition)?;
     match found.error_code {
-        0 if found.offset >= 0 => Ok(found.offset),
+        0 if found.offset >= 0 => {
+            Ok(EpochEntry { epoch: found.leader_epoch, start_offset: found.offset })
+        }
         0 => Err(ErrorCode::UnknownServerError),
         code => Err(ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError)),
     }
@@ -164,6 +167,6 @@ pub fn range_of(
     id: &TopicIdPartition,
     followed: &Followed,
 ) -> Result<LeaderRange, ErrorCode> {
-    let start = offset_in(earliest, id, followed)?;
-    Ok(LeaderRange { start, end: offset_in(latest, id, followed)? })
+    let start = found_in(earliest, id, followed)?.start_offset;
+    Ok(LeaderRange { start, end: found_in(latest, id, followed)?.start_offset })
 }

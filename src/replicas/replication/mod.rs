@@ -9,7 +9,7 @@
 //! 2. [`machine`]: the partitions of one fetcher, their errors and pauses. [`session`] has what the leader remembers
 //!    of them, [`position`] the values, [`messages`] the requests.
 //! 3. [`follower_log`]: appends, truncations and offsets in a follower's log. [`quota`]: the rate of throttled
-//!    replicas.
+//!    replicas. `tiered`: a follower whose next records are in remote storage.
 //! 4. [`fetcher_actor`] carries that out for one leader, over its [`link`], and [`manager_actor`] starts and stops the
 //!    fetchers.
 //!
@@ -20,7 +20,7 @@
 //! * Records are appended only at the position for which they were fetched. The leader has compared both logs up to
 //!   there, by the epoch of the last record (KIP-595).
 //! * A log is only cut because the leader's log differs, or because it is damaged, cannot be repaired, and others have
-//!   the records.
+//!   the records. It begins anew only behind a leader's log start, or behind a copy in remote storage.
 //! * Each fetch tells the leader which records this node has, and brings the replica in sync. So after any failure of a
 //!   log or a log directory the logs are asked again where they end.
 //! * The high watermark of a follower never goes back, except with the log's end.
@@ -34,6 +34,7 @@ pub mod position;
 pub mod quota;
 pub mod session;
 pub mod targets;
+mod tiered;
 
 pub mod machine;
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::error::ErrorCode;
+use crate::log::epochs::Epochs;
 use crate::types::{LeaderEpoch, NONE, Offset, TopicIdPartition};
 
 /// A partition that another broker leads.
@@ -78,6 +79,32 @@ pub struct LeaderRange {
     pub end: Offset,
 }
 
+/// A partition whose next records the leader has only in remote storage.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Moved {
+    /// The partition.
+    pub id: TopicIdPartition,
+    /// Its topic and its leader epoch.
+    pub followed: Followed,
+    /// The position of its log.
+    pub position: Position,
+    /// Its errors since the last success.
+    pub errors: u32,
+}
+
+/// The state of a log at the end of a copy in remote storage.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Beginning {
+    /// The leader's log start offset.
+    pub log_start: Offset,
+    /// The offset behind the copy.
+    pub offset: Offset,
+    /// The leader epochs of the records before it.
+    pub epochs: Epochs,
+    /// The producers' snapshot at it.
+    pub producers: Bytes,
+}
+
 /// Work on a follower's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Task {
@@ -96,6 +123,13 @@ pub enum Task {
     Truncate(EpochEnd),
     /// Moves a log into the leader's range, which does not include its end.
     Realign(LeaderRange),
+    /// Empties the log, and lets it go on behind a copy in remote storage.
+    Begin {
+        /// The position that the leader has answered for. At any other, nothing is done.
+        after: Position,
+        /// The state behind the copy.
+        beginning: Box<Beginning>,
+    },
 }
 
 impl Task {
@@ -104,7 +138,7 @@ impl Task {
         match self {
             Self::Locate => false,
             Self::Append { after, .. } => after.is_doubtful,
-            Self::Truncate(_) | Self::Realign(_) => true,
+            Self::Truncate(_) | Self::Realign(_) | Self::Begin { .. } => true,
         }
     }
 }

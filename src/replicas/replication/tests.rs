@@ -201,6 +201,39 @@ impl goldenscript::Runner for Fetcher {
 scripts!("replication/scripts", Fetcher::default(); errors pauses sessions);
 
 #[test]
+fn a_partition_that_waits_for_remote_storage_holds_up_no_other() {
+    let mut fetcher = Fetcher::default();
+    let (moved, live) = (partition_of("a-0").unwrap(), partition_of("a-1").unwrap());
+    let machine = &mut fetcher.machine;
+    let assignment = |leader_epoch| -> Assignment {
+        [moved, live]
+            .map(|id| (id, Followed { topic: "a".into(), leader_epoch }))
+            .into_iter()
+            .collect()
+    };
+    machine.assign(&assignment(5), 0);
+    machine
+        .take_jobs()
+        .iter()
+        .for_each(|job| machine.done(job.id, 5, Ok(Position::default()), 0, 0));
+    machine.request();
+    let error_code = ErrorCode::OffsetMovedToTieredStorage.code();
+    let partitions = vec![PartitionData { error_code, ..Default::default() }];
+    let topic =
+        FetchableTopicResponse { topic_id: moved.topic_id, partitions, ..Default::default() };
+    machine.answered(FetchResponse { responses: vec![topic], ..Default::default() }, 0).unwrap();
+    let [waiting] = &machine.take_moved()[..] else { panic!("one partition has moved") };
+    assert!(machine.may_fetch(0));
+    let asked: Vec<_> = machine.request().asked.into_iter().map(|(id, _)| id).collect();
+    assert_eq!(asked, [live]);
+    // The store answers after a change of leaders.
+    machine.assign(&assignment(6), 0);
+    machine.take_jobs();
+    machine.resume(waiting, Ok(Task::Locate), 0);
+    assert_eq!(machine.take_jobs(), []);
+}
+
+#[test]
 fn a_log_that_has_failed_is_not_fetched_for() {
     let id = partition_of("a-0").unwrap();
     let mut machine = Machine::new(1_000);

@@ -42,6 +42,7 @@ use crate::partition::table::PartitionTable;
 use crate::principal::Principal;
 use crate::quota::Quotas;
 use crate::raft::Quorum;
+use crate::remote_read::readers::Readers;
 use crate::replication::quota::ReplicationQuota;
 use crate::security::authorizer::Authorizer;
 use crate::share_coordinator::persister::Persister;
@@ -268,6 +269,8 @@ pub struct Context {
     pub in_sync: Handle<InSync>,
     /// Fetch sessions.
     pub fetch_sessions: Mutex<FetchSessions>,
+    /// The reads from remote storage.
+    pub readers: Arc<Readers>,
     /// Share sessions.
     pub share_sessions: Mutex<ShareSessions>,
     /// The metadata quorum.

@@ -18,6 +18,7 @@ use crate::coordinator::peers::Peers;
 use crate::error::ErrorCode;
 use crate::metadata::Image;
 use crate::metadata::configs::ResourceType;
+use crate::remote_read::Remote;
 use crate::share_partition::registry::{
     DEAD_LETTER_TOPIC, DeadLetters, GivenUp, Original, WriteLetters,
 };
@@ -200,10 +201,19 @@ async fn originals(
     };
     let nothing = (BTreeMap::new(), letters.next(from).map_or(from, |some| some.last));
     let Ok(view) = replica.view().await else { return nothing };
-    let wanted = letters.clone();
+    let (wanted, end) = (letters.clone(), view.high_watermark());
+    let copied = match Remote::new(&context.partitions, &replica, &view) {
+        Ok(remote) if (view.log_start_offset()..view.local_start_offset()).contains(&from) => {
+            remote.read((from, end), READ_BYTES, false).await.ok()
+        }
+        _ => None,
+    };
     let reading = crate::blocking::spawn_blocking(move || {
-        let found = view.read(from, READ_BYTES, true, view.high_watermark()).ok()?;
-        Some(collect(&found.to_vec().ok()?, from, &wanted))
+        let batches = match copied {
+            Some(records) => records.bytes,
+            None => view.read(from, READ_BYTES, true, end).ok()?.to_vec().ok()?.into(),
+        };
+        Some(collect(&batches, from, &wanted))
     });
     reading.await.ok().flatten().unwrap_or(nothing)
 }

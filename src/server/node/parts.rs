@@ -476,6 +476,7 @@ fn context(
             mover: Handle::default(),
             in_sync: Handle::default(),
             fetch_sessions: Mutex::new(wiring::fetch_sessions(config)),
+            readers: Arc::default(),
             share_sessions: Default::default(),
             controller: connections::clients_controller(config, &quorum, controller, clock, routes),
             verifications: BrokerBatches::new(to_brokers()),

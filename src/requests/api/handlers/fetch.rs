@@ -19,7 +19,8 @@
 //! FETCH_SESSION_ID_NOT_FOUND, INVALID_FETCH_SESSION_EPOCH and FETCH_SESSION_TOPIC_ID_ERROR, upon which a client begins
 //! a new session. Errors of a partition: UNKNOWN_TOPIC_ID, UNKNOWN_TOPIC_OR_PARTITION, TOPIC_AUTHORIZATION_FAILED,
 //! NOT_LEADER_OR_FOLLOWER and FENCED_LEADER_EPOCH (both with the current leader), UNKNOWN_LEADER_EPOCH,
-//! OFFSET_OUT_OF_RANGE (the client resets, as `auto.offset.reset` says), and KAFKA_STORAGE_ERROR.
+//! OFFSET_OUT_OF_RANGE (the client resets, as `auto.offset.reset` says), and KAFKA_STORAGE_ERROR. For records in remote
+//! storage (`fetch_remote`): REPLICA_NOT_AVAILABLE, and for a follower OFFSET_MOVED_TO_TIERED_STORAGE.
 //!
 //! A fetch with a replica id is a follower's (`fetch_follower`). Consumers may read from followers, and leaders send
 //! them to a replica in their rack (`fetch_nearby`).

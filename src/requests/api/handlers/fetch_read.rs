@@ -11,28 +11,31 @@
 //! consumer, read_committed     last stable offset: before the first open transaction
 //! follower                     end of the log
 //! ```
+//!
+//! Records below the local log are in remote storage: see `fetch_remote`.
 
-use std::collections::BTreeMap;
 use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::fetch_access::{find, refused};
 use super::fetch_follower::Follower;
 use super::fetch_nearby;
+use super::fetch_remote::{RemoteReads, Source};
 use crate::api::context::Call;
 use crate::api::deadline;
-use crate::api::fetch_session::{Outcome, TopicRef, Wanted};
+use crate::api::fetch_session::{Outcome, Wanted};
 use crate::api::permissions;
 use crate::error::{Error, ErrorCode};
 use crate::log::view::{FetchData, PartitionView, RecordsSlice, decrypt};
 use crate::log::waiters::{Guard, Wake, Watch};
-use crate::metadata::Image;
 use crate::metrics::{ReplicationMetrics, TopicCounts};
 use crate::partition::replica::Replica;
-use crate::types::{LeaderEpoch, NONE, Offset, TopicIdPartition, Uuid};
+use crate::types::{LeaderEpoch, NONE, Offset};
 use crate::wire::messages::fetch::{
     AbortedTransaction, EpochEndOffset, LeaderIdAndEpoch, PartitionData,
 };
@@ -76,9 +79,9 @@ impl Limits {
 /// The result of reading one partition.
 pub(in crate::api) struct Read {
     /// The response's fields, without the records.
-    data: PartitionData,
-    /// The records, as places in files.
-    slices: Vec<RecordsSlice>,
+    pub(super) data: PartitionData,
+    /// The records, as places in files or in memory.
+    pub(super) slices: Vec<RecordsSlice>,
     /// The bytes that count towards `min_bytes`. A partition that has reached its limit counts as full: waiting would
     /// not bring more.
     counted: usize,
@@ -88,13 +91,15 @@ pub(in crate::api) struct Read {
     leader_epoch: LeaderEpoch,
     /// The view to wait on, and the end that was read up to. Only records beyond that end are new, whatever the limits
     /// have left out. None if there is nothing to wait for.
-    view: Option<(Arc<PartitionView>, Offset)>,
+    pub(super) view: Option<(Arc<PartitionView>, Offset)>,
     /// The time until which a quota withholds the records.
-    withheld: Option<Instant>,
+    pub(super) withheld: Option<Instant>,
     /// The topic's metrics; none for errors that clients handle by themselves.
-    traffic: Option<Arc<TopicCounts>>,
+    pub(super) traffic: Option<Arc<TopicCounts>>,
     /// Whether the leader waits for the follower's next fetch.
     is_awaited: bool,
+    /// The place of the records.
+    pub(super) source: Source,
 }
 
 impl Read {
@@ -115,6 +120,7 @@ impl Read {
             withheld: None,
             traffic: None,
             is_awaited: false,
+            source: Source::Local,
         }
     }
 
@@ -126,6 +132,21 @@ impl Read {
             ..Default::default()
         };
         Self::without_records(data)
+    }
+
+    /// The error of a replica, with its metrics or with the leader that the client should ask.
+    pub(super) fn refused(replica: &Replica, partition: i32, code: ErrorCode) -> Self {
+        let mut read = Self::failed(partition, code);
+        // As in Kafka, errors that clients handle by themselves do not count as failures.
+        if matches!(code, ErrorCode::CorruptMessage | ErrorCode::UnknownServerError) {
+            read.traffic = Some(replica.traffic().clone());
+        }
+        if matches!(code, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch) {
+            let (leader_id, leader_epoch) = (replica.leader(), replica.leader_epoch());
+            read.data.current_leader =
+                LeaderIdAndEpoch { leader_id, leader_epoch, ..Default::default() };
+        }
+        read
     }
 
     /// The size of the records.
@@ -178,7 +199,14 @@ impl Read {
         self.view.as_ref().map(|(_, end)| (self.leader_epoch, *end))
     }
 
-    /// Whether the client must get the response without waiting.
+    /// Whether the response must leave without waiting.
+    pub(super) fn ends_wait(&self) -> bool {
+        self.is_urgent() && matches!(self.source, Source::Local)
+            || self.is_behind
+            || self.is_awaited
+    }
+
+    /// Whether the client must do something else than fetch on.
     fn is_urgent(&self) -> bool {
         let data = &self.data;
         data.error_code != 0
@@ -257,13 +285,16 @@ async fn gather_stored(call: &Call, wanted: &[Wanted], limits: &Limits) -> Vec<R
     let refused = refused(call, wanted, limits.follower.is_some());
     let mut has_grown = false;
     let mut follower = limits.follower;
+    let mut remote = RemoteReads::default();
     loop {
         // The follower reports once: it learns nothing while it waits.
-        let reads = read_all(call, wanted, &refused, limits, follower.take()).await;
+        let reads = read_all(call, wanted, &refused, limits, follower.take(), &mut remote).await;
         let counted: usize = reads.iter().map(|read| read.counted).sum();
-        let enough = counted >= limits.min_bytes
-            || wanted.is_empty()
-            || reads.iter().any(|read| read.is_urgent() || read.is_behind || read.is_awaited);
+        let (enough, deadline) = match remote.wait_end(&reads, limits, deadline) {
+            Some(end) => (false, end),
+            None if counted >= limits.min_bytes || wanted.is_empty() => (true, deadline),
+            None => (reads.iter().any(Read::ends_wait), deadline),
+        };
         // The deadline is checked here because the wait below never ends by time if some partition always grows.
         if enough || Instant::now() >= deadline {
             return reads;
@@ -274,8 +305,10 @@ async fn gather_stored(call: &Call, wanted: &[Wanted], limits: &Limits) -> Vec<R
         let withheld = reads.iter().filter_map(|read| read.withheld).min();
         let pause_end = withheld.map_or(deadline, |until| until.min(deadline));
         let seen = reads.iter().filter(|read| read.withheld.is_none()).filter_map(Read::seen);
-        let grown = grown(seen.collect(), limits.watch());
-        has_grown = deadline::until(pause_end, grown).await.is_some();
+        has_grown = {
+            let grown = pin!(grown(seen.collect(), limits.watch()));
+            deadline::until(pause_end, remote.ended_or(grown)).await.is_some()
+        };
         if !has_grown && pause_end == deadline {
             return reads;
         }
@@ -313,39 +346,6 @@ pub(in crate::api) async fn grown(seen: Vec<(&Arc<PartitionView>, Offset)>, watc
     .await;
 }
 
-/// The partitions that the caller may not read; empty without an authorizer. Checked once for each topic, however long
-/// the request waits.
-fn refused(call: &Call, wanted: &[Wanted], from_follower: bool) -> Vec<bool> {
-    if !call.is_guarded() {
-        return Vec::new();
-    }
-    if from_follower {
-        return vec![!call.may_cluster(&permissions::FETCH_AS_FOLLOWER); wanted.len()];
-    }
-    let image = call.context.image();
-    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-    let names: Vec<Option<&str>> = wanted.iter().map(|wanted| topic_of(&image, wanted)).collect();
-    for name in names.iter().flatten() {
-        *counts.entry(name).or_default() += 1;
-    }
-    let granted: BTreeMap<&str, bool> = counts
-        .iter()
-        .map(|(name, count)| (*name, call.may_all(&permissions::FETCH, name, *count)))
-        .collect();
-    // An unknown topic is not denied: it gets an error of its own.
-    let is_refused =
-        |name: &Option<&str>| name.is_some_and(|name| granted.get(name) == Some(&false));
-    names.iter().map(is_refused).collect()
-}
-
-/// The topic's name, if the topic exists.
-fn topic_of<'a>(image: &'a Image, wanted: &'a Wanted) -> Option<&'a str> {
-    match &wanted.topic {
-        TopicRef::Name(name) => Some(name),
-        TopicRef::Id(id) => image.topics.name(*id).map(|name| &**name),
-    }
-}
-
 /// Reads each partition once. A `reporting` follower tells the leaders how far it is.
 async fn read_all(
     call: &Call,
@@ -353,7 +353,9 @@ async fn read_all(
     refused: &[bool],
     limits: &Limits,
     reporting: Option<Follower>,
+    remote: &mut RemoteReads,
 ) -> Vec<Read> {
+    remote.begin_round();
     let mut reads = Vec::with_capacity(wanted.len());
     let mut left = limits.max_bytes;
     let mut none_yet = true;
@@ -370,6 +372,8 @@ async fn read_all(
                         read_within_quota(call, &replica, partition, limits, left, none_yet).await
                     }
                 };
+                let room = (left, none_yet);
+                let read = remote.complete((call, limits), (&replica, partition), room, read);
                 let mut read = match reporting {
                     Some(follower) => follower.report(call, &replica, partition, read),
                     None => read,
@@ -384,30 +388,6 @@ async fn read_all(
         reads.push(read);
     }
     reads
-}
-
-/// The replica, if this node has it.
-fn find(call: &Call, wanted: &Wanted, is_follower: bool) -> Result<Arc<Replica>, ErrorCode> {
-    let (topic_id, unknown) = match &wanted.topic {
-        TopicRef::Id(id) => (*id, ErrorCode::UnknownTopicId),
-        TopicRef::Name(name) => (
-            call.context.image().topics.id(name).unwrap_or(Uuid::ZERO),
-            ErrorCode::UnknownTopicOrPartition,
-        ),
-    };
-    let id = TopicIdPartition { topic_id, partition: wanted.partition };
-    if is_follower && let Some(replica) = call.context.partitions.get(&id) {
-        // Before the metadata are published here: producers may wait for this follower already.
-        return Ok(replica);
-    }
-    call.context.replica(&id).map_err(|code| match code {
-        ErrorCode::UnknownTopicOrPartition
-            if call.context.image().topics.by_id(topic_id).is_none() =>
-        {
-            unknown
-        }
-        code => code,
-    })
 }
 
 /// The answer of a leader that sends the consumer to a replica in its rack.
@@ -451,7 +431,7 @@ async fn read_within_quota(
     read
 }
 
-/// Reads one partition. An error is part of the result.
+/// Reads one partition from its local log. An error is part of the result.
 pub(in crate::api) async fn read(
     replica: &Replica,
     wanted: &Wanted,
@@ -459,22 +439,8 @@ pub(in crate::api) async fn read(
     left: usize,
     min_one: bool,
 ) -> Read {
-    match try_read(replica, wanted, limits, left, min_one).await {
-        Ok(read) => read,
-        Err(code) => {
-            let mut read = Read::failed(wanted.partition, code);
-            // As in Kafka, errors that clients handle by themselves do not count as failures.
-            if matches!(code, ErrorCode::CorruptMessage | ErrorCode::UnknownServerError) {
-                read.traffic = Some(replica.traffic().clone());
-            }
-            if matches!(code, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch) {
-                let (leader_id, leader_epoch) = (replica.leader(), replica.leader_epoch());
-                read.data.current_leader =
-                    LeaderIdAndEpoch { leader_id, leader_epoch, ..Default::default() };
-            }
-            read
-        }
-    }
+    let read = try_read(replica, wanted, limits, left, min_one).await;
+    read.unwrap_or_else(|code| Read::refused(replica, wanted.partition, code))
 }
 
 /// Reads one partition. Checks the leader first, then a diverging log, then the offset, like Kafka's `readRecords`.
@@ -514,10 +480,10 @@ async fn try_read(
     } else {
         read(&view)
     };
-    let found = found.map_err(|error| match error.code() {
-        ErrorCode::CorruptMessage => replica.report_damage(from, &error),
-        _ => log_error(replica, &error),
-    })?;
+    let found = match found {
+        Ok(found) => found,
+        Err(error) => return unread(replica, (data, from), (view, up_to), limits, error),
+    };
     data.aborted_transactions = match limits.read_committed {
         true => Some(aborted(replica, &found, from).await?),
         false => None,
@@ -533,9 +499,31 @@ async fn try_read(
         && !found.slices.is_empty()
         && view.segments().last().is_some_and(|active| active.base_offset() > from);
     let view = Some((view, up_to));
-    let (slices, withheld) = (found.slices, None);
-    let is_awaited = false;
-    Ok(Read { data, slices, counted, is_behind, leader_epoch, view, withheld, traffic, is_awaited })
+    let (slices, rest) = (found.slices, Read::without_records(data));
+    Ok(Read { slices, counted, is_behind, leader_epoch, view, traffic, ..rest })
+}
+
+/// The result for a partition whose local log cannot give the records at `from`. Remote storage may have them.
+fn unread(
+    replica: &Replica,
+    (mut data, from): (PartitionData, Offset),
+    seen: (Arc<PartitionView>, Offset),
+    limits: &Limits,
+    error: Error,
+) -> Result<Read, ErrorCode> {
+    let source = match error.code() {
+        code @ ErrorCode::OffsetMovedToTieredStorage if limits.follower.is_some() => {
+            data.error_code = code.code();
+            return Ok(Read::without_records(data));
+        }
+        ErrorCode::OffsetMovedToTieredStorage => Source::Remote,
+        ErrorCode::CorruptMessage if replica.is_tiered() => Source::Damaged(Box::new(error)),
+        ErrorCode::CorruptMessage => return Err(replica.report_damage(from, &error)),
+        _ => return Err(log_error(replica, &error)),
+    };
+    data.aborted_transactions = limits.read_committed.then(Vec::new);
+    let traffic = Some(replica.traffic().clone());
+    Ok(Read { source, view: Some(seen), traffic, ..Read::without_records(data) })
 }
 
 /// The aborted transactions among the records that were found from the offset `from` on.
@@ -560,7 +548,9 @@ async fn aborted(
     Ok(aborted.iter().map(aborted_transaction).collect())
 }
 
-fn aborted_transaction(aborted: &crate::log::txn_index::AbortedTxn) -> AbortedTransaction {
+pub(super) fn aborted_transaction(
+    aborted: &crate::log::txn_index::AbortedTxn,
+) -> AbortedTransaction {
     AbortedTransaction {
         producer_id: aborted.producer_id,
         first_offset: aborted.first_offset,

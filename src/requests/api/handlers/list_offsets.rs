@@ -12,18 +12,26 @@
 //! A consumer sees committed records. Followers (`replica_id` ≥ 0) and debugging tools (−2) see the whole log, and the
 //! latter may ask any replica.
 //!
-//! There is no tiered storage, so −4 equals −2, and −5 and −6 find nothing, as in Kafka for a topic without remote
-//! storage. `timeout_ms` (v10) is for remote storage and has no effect.
+//! Without remote storage −4 equals −2, and −5 and −6 find nothing. With it, searches by time run side by side until
+//! `timeout_ms` (v10) is over: then REQUEST_TIMED_OUT. As in Kafka, −3 searches the local segments only.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use crate::api::context::Call;
-use crate::api::{isolation, permissions};
+use crate::api::{deadline, isolation, permissions};
+use crate::coordinator::together::together;
 use crate::error::ErrorCode;
-use crate::log::lookup::TimedOffset;
+use crate::log::lookup::{SearchError, TimedOffset};
 use crate::log::view::PartitionView;
 use crate::partition::replica::Replica;
+use crate::partition::table::PartitionTable;
+use crate::remote_read::readers::Readers;
+use crate::remote_read::{Remote, first_since};
 use crate::types::{Offset, TopicIdPartition, Uuid};
 use crate::wire::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
@@ -42,6 +50,12 @@ const CONSUMER: i32 = -1;
 /// The replica id of tools that compare replicas.
 const DEBUGGER: i32 = -2;
 
+/// So many partitions of a request are searched in remote storage at once.
+const SEARCHES_MAX: usize = 32;
+
+/// The parts of the node that a search needs.
+type Parts<'a> = (&'a PartitionTable, &'a Arc<Readers>);
+
 /// An offset with its record's timestamp and leader epoch; −1 if there is none.
 struct Found {
     offset: i64,
@@ -55,7 +69,7 @@ pub(crate) async fn handle(call: Call, request: ListOffsetsRequest) -> ListOffse
     let mut response = ListOffsetsResponse::default();
     let isolation = isolation::is_read_committed(request.isolation_level);
     let replica_id = request.replica_id;
-    let repeated = repeated(&request);
+    let (repeated, mut remote) = (repeated(&request), Vec::new());
     for topic in &request.topics {
         let repeated = repeated.get(&*topic.name);
         let granted = call.check(&permissions::LIST_OFFSETS, &topic.name);
@@ -66,6 +80,10 @@ pub(crate) async fn handle(call: Call, request: ListOffsetsRequest) -> ListOffse
                 Err(code)
             } else if repeated.is_some_and(|repeated| repeated.contains(&wanted.partition_index)) {
                 Err(ErrorCode::InvalidRequest)
+            } else if needs_remote(&call, topic_id, wanted) {
+                remote.push(((response.topics.len(), partitions.len()), topic_id, wanted));
+                // Unless the search ends in time.
+                Err(ErrorCode::RequestTimedOut)
             } else {
                 find(&call, topic_id, wanted, isolation == Ok(true), replica_id).await
             };
@@ -77,7 +95,35 @@ pub(crate) async fn handle(call: Call, request: ListOffsetsRequest) -> ListOffse
             ..Default::default()
         });
     }
+    let end = deadline_of(&call, &request);
+    for some in remote.chunks(SEARCHES_MAX) {
+        let searches = some.iter().map(async |(_, topic_id, wanted)| {
+            let search = find(&call, *topic_id, wanted, isolation == Ok(true), replica_id);
+            deadline::until(end, search).await
+        });
+        for (((topic, partition), _, wanted), found) in some.iter().zip(together(searches).await) {
+            let expired = &call.context.metrics.tiering.expired_list_offsets;
+            expired.fetch_add(found.is_none().into(), Ordering::Relaxed);
+            let found = found.unwrap_or(Err(ErrorCode::RequestTimedOut));
+            response.topics[*topic].partitions[*partition] = answer(call.version, wanted, found);
+        }
+    }
     response
+}
+
+/// Whether the answer may wait for remote storage.
+fn needs_remote(call: &Call, topic_id: Uuid, wanted: &ListOffsetsPartition) -> bool {
+    let id = TopicIdPartition { topic_id, partition: wanted.partition_index };
+    wanted.timestamp >= 0 && call.context.partitions.get(&id).is_some_and(|one| one.is_tiered())
+}
+
+/// The end of the wait for remote storage.
+fn deadline_of(call: &Call, request: &ListOffsetsRequest) -> Instant {
+    let timeout_ms = match request.timeout_ms {
+        asked @ 1.. => asked.into(),
+        _ => call.context.config.load().remote_list_offsets_request_timeout_ms(),
+    };
+    Instant::now() + Duration::from_millis(timeout_ms.clamp(0, i32::MAX.into()).unsigned_abs())
 }
 
 /// The partitions of each topic that the request names more than once. Kafka refuses those.
@@ -145,7 +191,8 @@ async fn find(
             return Ok(Found { offset, timestamp: -1, leader_epoch });
         }
     }
-    let found = look_up(&replica, wanted.timestamp, read_committed, from_client).await;
+    let parts = (&*call.context.partitions, &call.context.readers);
+    let found = look_up(parts, &replica, wanted.timestamp, read_committed, from_client).await;
     found.map_err(|code| match code {
         ErrorCode::OffsetNotAvailable if call.version < 5 => ErrorCode::LeaderNotAvailable,
         code => code,
@@ -162,7 +209,8 @@ async fn end_at_rest(call: &Call, replica: &Arc<Replica>) -> Option<Offset> {
 }
 
 async fn look_up(
-    replica: &Replica,
+    parts: Parts<'_>,
+    replica: &Arc<Replica>,
     timestamp: i64,
     read_committed: bool,
     from_client: bool,
@@ -188,10 +236,13 @@ async fn look_up(
             let leader_epoch = view.latest_epoch().map_or(-1, |entry| entry.epoch);
             Ok(Found { offset: last, timestamp: -1, leader_epoch })
         }
-        EARLIEST | EARLIEST_LOCAL => Ok(at(view.log_start_offset())),
-        LATEST_TIERED => Ok(Found { offset: -1, ..at(-1) }),
-        EARLIEST_PENDING_UPLOAD => Ok(NOTHING),
-        _ => match search(replica, view.clone(), timestamp).await? {
+        EARLIEST => Ok(at(view.log_start_offset())),
+        EARLIEST_LOCAL if replica.is_tiered() => Ok(at(view.local_start_offset())),
+        EARLIEST_LOCAL => Ok(at(view.log_start_offset())),
+        LATEST_TIERED | EARLIEST_PENDING_UPLOAD if !replica.is_tiered() => Ok(NOTHING),
+        LATEST_TIERED => Ok(at(view.highest_remote_offset().unwrap_or(-1))),
+        EARLIEST_PENDING_UPLOAD => Ok(pending_upload(&view).map_or(NOTHING, at)),
+        _ => match search(parts, replica, &view, timestamp).await? {
             found if !is_known && found.is_none_or(|found| found.offset >= last) => {
                 Err(ErrorCode::OffsetNotAvailable)
             }
@@ -200,18 +251,45 @@ async fn look_up(
     }
 }
 
-/// Searches the files for a timestamp. That takes long, so it does not run on the connection's thread.
+/// The first offset without a copy; none if there are copies, and the node does not know yet how far they reach.
+fn pending_upload(view: &PartitionView) -> Option<Offset> {
+    let start = view.log_start_offset();
+    match view.highest_remote_offset() {
+        Some(highest @ 0..) => Some(start.max(highest + 1)),
+        _ => (view.local_start_offset() <= start).then_some(start),
+    }
+}
+
+/// Searches the files and the copies for a timestamp. That takes long, so it does not run on the connection's thread.
 async fn search(
-    replica: &Replica,
-    view: Arc<PartitionView>,
+    (table, readers): Parts<'_>,
+    replica: &Arc<Replica>,
+    view: &Arc<PartitionView>,
     timestamp: i64,
 ) -> Result<Option<TimedOffset>, ErrorCode> {
-    let searching = crate::blocking::spawn_blocking(move || match timestamp {
-        MAX_TIMESTAMP => view.offset_for_max_timestamp(),
-        _ => view.offset_for_timestamp(timestamp),
-    });
-    let found = searching.await.map_err(|_| ErrorCode::UnknownServerError)?;
-    found.map_err(|failed| replica.search_failed(&failed))
+    let failed = |failed: &SearchError| {
+        let remote = Remote::new(table, replica, view).ok().filter(|_| replica.is_tiered());
+        match remote.zip(failed.damaged_at) {
+            Some((remote, at)) if readers.mend(remote.clone(), at.max(view.log_start_offset())) => {
+                ErrorCode::ReplicaNotAvailable
+            }
+            _ => replica.search_failed(failed),
+        }
+    };
+    if timestamp == MAX_TIMESTAMP {
+        let view = view.clone();
+        let searching = crate::blocking::spawn_blocking(move || view.offset_for_max_timestamp());
+        let found = searching.await.map_err(|_| ErrorCode::UnknownServerError)?;
+        return found.map_err(|error| failed(&error));
+    }
+    // Boxed, because it is large, and most requests ask for an end of the log.
+    let searching = Box::pin(first_since(table, (replica, view), timestamp, failed));
+    match table.tier().filter(|_| view.log_start_offset() < view.local_start_offset()) {
+        Some(tier) => {
+            readers.admit(tier).ok_or(ErrorCode::ReplicaNotAvailable)?.run(searching).await
+        }
+        None => searching.await,
+    }
 }
 
 /// Ignores records that the client cannot read yet.
@@ -256,7 +334,8 @@ mod tests {
             };
             replica.with_log(damage).await.expect("the partition runs");
             lead_with_follower(&replica, 1);
-            let found = look_up(&replica, 5, false, true).await;
+            let found =
+                look_up((&Default::default(), &Arc::default()), &replica, 5, false, true).await;
             assert_eq!(found.err(), Some(ErrorCode::NotLeaderOrFollower));
         });
     }
@@ -267,7 +346,8 @@ mod tests {
             let (replica, _partition) = running().await;
             replica.with_log(append).await.expect("the partition runs");
             elect(&replica, 1, 1);
-            let code = async || look_up(&replica, 6, false, true).await.err();
+            let (table, readers) = Default::default();
+            let code = async || look_up((&table, &readers), &replica, 6, false, true).await.err();
             assert_eq!(code().await, Some(ErrorCode::OffsetNotAvailable));
             let commit = replica.with_log(|log| log.set_high_watermark(1));
             commit.await.expect("the partition runs");

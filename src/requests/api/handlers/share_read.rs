@@ -9,7 +9,7 @@
 //! if it leaves records behind. So the cost of a record does not grow with the number of members that wait.
 
 use std::future::poll_fn;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -17,6 +17,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::fetch_read::{self, Limits, Read};
+use super::fetch_remote::{RemoteReads, Source};
 use super::share_pick;
 use crate::api::context::Call;
 use crate::api::deadline;
@@ -35,6 +36,9 @@ use crate::wire::messages::share_fetch::AcquiredRecords;
 const AT_ONCE: usize = 64;
 /// A member with records of other partitions in sight waits so long for share partitions to open.
 const OPENING_MAX: Duration = Duration::from_millis(50);
+/// The most that is read of a partition in remote storage, in bytes. It is checked whole, and a member takes few
+/// records of it.
+const REMOTE_BYTES_MAX: i32 = 1 << 20;
 
 /// A member's wishes for one response.
 #[derive(Clone, Copy, Debug)]
@@ -149,13 +153,14 @@ pub(in crate::api) async fn take(
         return Vec::new();
     }
     let deadline = Instant::now() + order.max_wait;
+    let mut remote = RemoteReads::default();
     loop {
         let mut places = open(call, asker, partitions, deadline).await;
         let shares: Vec<_> =
             places.iter().filter_map(|place| place.open_share().cloned()).collect();
         // Listens before it looks, so that it misses nothing in between.
         let changes = Changes::of(&shares, order).await;
-        let is_enough = read_all(call, &mut places, order).await;
+        let is_enough = read_all(call, &mut places, order, &mut remote).await;
         let is_over = Instant::now() >= deadline || shares.is_empty();
         if (is_enough || is_over) && !(asker.is_awaited)() {
             // Records that a lost member acquires count as delivered. With many lost members they would be given up.
@@ -179,7 +184,9 @@ pub(in crate::api) async fn take(
             tokio::task::yield_now().await;
             continue;
         }
-        deadline::until(deadline, changes.next()).await;
+        let withheld = places.iter().filter_map(|place| place.read.as_ref()?.withheld);
+        let pause_end = withheld.fold(deadline, Instant::min);
+        deadline::until(pause_end, remote.ended_or(pin!(changes.next()))).await;
     }
 }
 
@@ -226,7 +233,13 @@ async fn open(
 }
 
 /// Reads each partition from where its next record may be. Says whether that is enough for an answer.
-async fn read_all(call: &Call, places: &mut [Place], order: &Order) -> bool {
+async fn read_all(
+    call: &Call,
+    places: &mut [Place],
+    order: &Order,
+    remote: &mut RemoteReads,
+) -> bool {
+    remote.begin_round();
     for place in &mut *places {
         place.from = place.open_share().and_then(|share| share.next_fetch_offset());
     }
@@ -256,10 +269,26 @@ async fn read_all(call: &Call, places: &mut [Place], order: &Order) -> bool {
         };
         let read = match call.context.replica(&place.id) {
             Ok(replica) => {
-                fetch_read::read(&replica, &wanted, &limits, bytes_each, found == 0).await
+                let read =
+                    fetch_read::read(&replica, &wanted, &limits, bytes_each, found == 0).await;
+                let wanted = Wanted { max_bytes: wanted.max_bytes.min(REMOTE_BYTES_MAX), ..wanted };
+                remote.complete(
+                    (call, &limits),
+                    (&replica, &wanted),
+                    (bytes_each, found == 0),
+                    read,
+                )
             }
             Err(code) => Read::failed(place.id.partition, code),
         };
+        if matches!(read.source, Source::Remote) {
+            // The member waits for remote storage as for new records, and for no more once it has some.
+            if read.error().is_some() {
+                continue;
+            }
+            found += read.bytes();
+            is_urgent |= read.bytes() > 0;
+        }
         found += read.counted();
         is_urgent |= read.error().is_some();
         place.read = Some(read);

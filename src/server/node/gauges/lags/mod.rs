@@ -27,6 +27,7 @@ use crate::metadata::topics::PartitionRegistration;
 use crate::metrics::{Found, Page};
 use crate::node::connections::to_brokers;
 use crate::node::parts::NodeParts;
+use crate::remote_read::Remote;
 use crate::types::{Millis, NodeId, Offset, PartitionId, TopicIdPartition};
 use crate::wire::records::BatchHeader;
 use leaders::{Leaders, Question, Wanted};
@@ -164,7 +165,13 @@ impl Lags {
             let read = || {
                 let has_time = parts.clock.monotonic() < began + READ_MS;
                 let view = has_time.then(|| copy_here(parts, id, state))??;
-                written_at(&view, position.offset)
+                let offset = position.offset.max(view.log_start_offset());
+                if offset >= view.local_start_offset() {
+                    return written_at(&view, offset);
+                }
+                // A scrape does not wait for remote storage. The record is at least so old.
+                let remote = Remote::new(&parts.table, &parts.table.get(&id)?, &view).ok()?;
+                remote.newest_timestamp_at(offset)
             };
             let ms = memory.age((id, position.offset), (parts.clock.now(), began), read);
             Ok(Lag { records, ms })
@@ -199,7 +206,7 @@ fn written_at(view: &PartitionView, offset: Offset) -> Option<Millis> {
     let read =
         view.read(offset.max(view.log_start_offset()), 1, true, view.log_end_offset()).ok()?;
     let (slice, mut header) = (read.slices.first()?, [0; BatchHeader::SIZE]);
-    slice.file.read_at(&mut header, slice.position).ok()?;
+    slice.file()?.read_at(&mut header, slice.position).ok()?;
     timestamp_of(&header)
 }
 

@@ -1,0 +1,153 @@
+//! Lists the aborted transactions among the batches of a copy, which `read_committed` consumers skip.
+//!
+//! A transaction is listed in the segment of its marker, which may be a later copy or a local segment. The search ends
+//! as in `log::txn_index`. Batches without transactions need no index at all.
+
+use std::collections::BTreeSet;
+
+use super::{Piece, Remote, aside, not_ready};
+use crate::archive::IndexKind;
+use crate::error::Error;
+use crate::log::copy::aborted_in_index;
+use crate::log::txn_index::AbortedTxn;
+use crate::types::Offset;
+use crate::wire::records::split;
+
+/// The offsets of batches with transactions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Wanted {
+    from: Offset,
+    to: Offset,
+    /// Whether all their transactions end among them.
+    are_ended: bool,
+}
+
+impl Wanted {
+    /// None if no batch belongs to a transaction.
+    fn of(batches: &[u8]) -> Option<Self> {
+        let (mut offsets, mut open) = (None, BTreeSet::new());
+        let headers = split(batches).flatten().map(|batch| *batch.header());
+        for header in headers.filter(|header| header.is_transactional()) {
+            offsets.get_or_insert((header.base_offset, 0)).1 = header.next_offset();
+            match header.is_control() {
+                true => open.remove(&header.producer_id),
+                false => open.insert(header.producer_id),
+            };
+        }
+        offsets.map(|(from, to)| Self { from, to, are_ended: open.is_empty() })
+    }
+
+    fn has(&self, entry: &AbortedTxn) -> bool {
+        entry.last_offset >= self.from && entry.first_offset < self.to
+    }
+}
+
+impl Remote {
+    /// The aborted transactions with records in `batches`, which were read for the offset `from`.
+    pub(super) async fn aborted(
+        &self,
+        batches: &[u8],
+        from: Offset,
+    ) -> Result<Vec<AbortedTxn>, Error> {
+        let Some(wanted) = Wanted::of(batches) else { return Ok(Vec::new()) };
+        // All markers below this offset are known. The first batch may begin before the log does.
+        let (mut aborted, mut next) = (Vec::new(), wanted.from.max(from));
+        while !wanted.are_ended || next < wanted.to {
+            if next >= self.view.local_start_offset() {
+                let view = self.view.clone();
+                let local = aside(move || view.aborted_transactions(next, wanted.to)).await?;
+                // Otherwise a segment may have been deleted before it was searched.
+                if next >= self.view.local_start_offset() {
+                    aborted.extend(local);
+                    break;
+                }
+            }
+            let (piece, from) = match self.next_with_aborted(next)? {
+                Ok(found) => found,
+                Err(behind) => {
+                    next = behind;
+                    continue;
+                }
+            };
+            if wanted.are_ended && from >= wanted.to {
+                break;
+            }
+            let entries = self.aborted_in(&piece).await?;
+            for entry in
+                entries.iter().filter(|entry| (from..piece.until).contains(&entry.last_offset))
+            {
+                if wanted.has(entry) {
+                    aborted.push(*entry);
+                }
+                if entry.last_stable_offset >= wanted.to {
+                    return Ok(aborted);
+                }
+            }
+            next = piece.until;
+        }
+        Ok(aborted)
+    }
+
+    /// The first copy from `from` on that may have aborted transactions, with the first offset that it stands for. If
+    /// there is none before the local segments, the offset behind the searched copies.
+    fn next_with_aborted(&self, from: Offset) -> Result<Result<(Piece, Offset), Offset>, Error> {
+        let local_start = self.view.local_start_offset();
+        let (copies, epochs, mut next) = (self.copies()?, self.view.epochs(), from);
+        for (copy, offsets) in copies.chain(from, &epochs) {
+            // Behind a missing copy nobody can tell whether a transaction was aborted.
+            if next >= local_start || offsets.start > next {
+                break;
+            }
+            if !copy.txn_index_empty {
+                return Ok(Ok((Piece::new(&copies, copy, offsets.end), next)));
+            }
+            next = offsets.end;
+        }
+        match next >= local_start {
+            true => Ok(Err(next)),
+            false if self.view.highest_remote_offset().is_none() => Err(not_ready()),
+            false => Err(super::missing_copy(next)),
+        }
+    }
+
+    async fn aborted_in(&self, piece: &Piece) -> Result<Vec<AbortedTxn>, Error> {
+        let (index, offsets) =
+            (self.index(piece, IndexKind::Transactions).await?, piece.offsets.clone());
+        aside(move || aborted_in_index(&index, offsets)).await.map_err(|error| {
+            // The damage may be in the cache alone.
+            self.tier.storage.forget(&piece.key, 0..0);
+            piece.damaged(error)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::records::{BatchBuilder, BatchHeader};
+
+    /// Batches of one record from offset 10 on: the producer, and whether it is a marker.
+    fn wanted(batches: &[(i64, bool)]) -> Option<Wanted> {
+        let batch = |(offset, &(producer_id, is_control)): (Offset, &(i64, bool))| {
+            let mut batch = BatchBuilder::new().base_offset(offset);
+            batch.append(0, None, None);
+            let mut bytes = batch.build().to_vec();
+            let mut header =
+                BatchHeader { producer_id, ..BatchHeader::parse(&bytes).unwrap().unwrap() };
+            header.set_transactional(producer_id >= 0);
+            header.set_control(is_control);
+            bytes[..BatchHeader::SIZE].copy_from_slice(&header.encode());
+            bytes
+        };
+        Wanted::of(&(10..).zip(batches).flat_map(batch).collect::<Vec<_>>())
+    }
+
+    #[test]
+    fn only_open_transactions_need_later_copies() {
+        let of = |from, to, are_ended| Some(Wanted { from, to, are_ended });
+        assert_eq!(wanted(&[(-1, false), (-1, false)]), None);
+        assert_eq!(wanted(&[(-1, false), (1, false), (1, true), (-1, false)]), of(11, 13, true));
+        assert_eq!(wanted(&[(1, false), (2, false), (1, true)]), of(10, 13, false));
+        assert_eq!(wanted(&[(1, true), (1, false)]), of(10, 12, false));
+    }
+}

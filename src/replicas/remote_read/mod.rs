@@ -1,0 +1,154 @@
+//! Reads the records of a partition from its copies in remote storage: for consumers, for searches by time, for new
+//! replicas, and to repair damaged segments.
+//!
+//! # In which order to read
+//!
+//! 1. [`Remote`] is one partition with its copies. It finds the copy for an offset, and turns failures into error
+//!    codes.
+//! 2. `records` finds and checks batches in a copy, `aborted` lists the aborted transactions among them, and `search`
+//!    finds a record by its time.
+//! 3. [`readers`] has the reads of a whole node: it limits them, and keeps each until a request takes its result.
+//! 4. `mending` writes a damaged local segment anew from its copies.
+//!
+//! # What must stay true
+//!
+//! * No batch leaves this module unchecked (`log::copy`). Indexes only say where to look.
+//! * A copy is used only as far as its leader epochs are those of the log: after an unclean election it may have
+//!   records that the log has not.
+//! * `OFFSET_OUT_OF_RANGE` means that the records are gone. A store that is away, and metadata that is not read yet,
+//!   give errors after which clients try again at the same offset.
+//! * Nothing waits on a thread that serves requests, and nothing asks the partition's actor but a repair.
+
+mod aborted;
+mod mending;
+pub mod readers;
+mod records;
+mod search;
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+pub use records::Records;
+pub use search::first_since;
+
+use crate::archive::{self, IndexKind, SegmentKey};
+use crate::error::{ApiError, Error, ErrorCode};
+use crate::log::view::PartitionView;
+use crate::partition::replica::Replica;
+use crate::partition::table::PartitionTable;
+use crate::remote_log::{Copies, SegmentCopy, Tier};
+use crate::types::Offset;
+
+/// One partition with its copies.
+#[derive(Clone)]
+pub struct Remote {
+    tier: Arc<Tier>,
+    replica: Arc<Replica>,
+    view: Arc<PartitionView>,
+}
+
+/// A copy, as far as it has the log's records.
+#[derive(Clone, Debug)]
+struct Piece {
+    key: SegmentKey,
+    /// All offsets of the copy.
+    offsets: Range<Offset>,
+    /// From this offset on it may differ from the log.
+    until: Offset,
+    /// The size of its batches in bytes.
+    size: u64,
+}
+
+impl Piece {
+    fn new(copies: &Copies, copy: &SegmentCopy, until: Offset) -> Self {
+        let offsets = copy.start_offset..copy.end_offset.saturating_add(1);
+        Self { key: copies.key(copy), offsets, until, size: copy.size.into() }
+    }
+
+    fn damaged(&self, why: impl std::fmt::Display) -> Error {
+        let SegmentKey { start_offset, id, .. } = &self.key;
+        Error::Corrupt(format!("the copy {id} from offset {start_offset} on is damaged: {why}"))
+    }
+}
+
+impl Remote {
+    /// The copies of `replica`, whose log is open. Error: this node has no remote storage.
+    pub fn new(
+        table: &PartitionTable,
+        replica: &Arc<Replica>,
+        view: &Arc<PartitionView>,
+    ) -> Result<Self, ErrorCode> {
+        let tier = table.tier().ok_or(ErrorCode::KafkaStorageError)?.clone();
+        Ok(Self { tier, replica: replica.clone(), view: view.clone() })
+    }
+
+    fn copies(&self) -> Result<Arc<Copies>, Error> {
+        self.tier.copies(&self.replica.id).ok_or_else(not_ready)
+    }
+
+    /// The copy with the log's record at `offset`.
+    fn piece(&self, offset: Offset) -> Result<Piece, Error> {
+        // Before the epochs: they are complete once it is known.
+        let is_known = self.view.highest_remote_offset().is_some();
+        let (copies, epochs) = (self.copies()?, self.view.epochs());
+        match copies.at(offset, &epochs) {
+            Some(copy) => Ok(Piece::new(&copies, copy, copy.agrees_until(offset, &epochs))),
+            // A follower may learn of a deletion before it learns of the new log start.
+            None if !self.replica.leads() => Err(ErrorCode::NotLeaderOrFollower.into()),
+            None if !is_known => Err(not_ready()),
+            None => {
+                let text = format!("no copy in remote storage has the offset {offset}");
+                Err(ApiError::new(ErrorCode::OffsetOutOfRange, text).into())
+            }
+        }
+    }
+
+    /// An index of a copy; empty if it has none.
+    async fn index(&self, piece: &Piece, kind: IndexKind) -> Result<Bytes, Error> {
+        let index = self.tier.storage.index(&piece.key, kind).await;
+        Ok(index.map_err(store_error)?.unwrap_or_default())
+    }
+
+    /// The error code for a reader at `offset`. Logs the errors that need an operator.
+    fn code_of(&self, offset: Offset, error: &Error) -> ErrorCode {
+        // Retention may have deleted the copy during the read.
+        if offset < self.view.log_start_offset() {
+            return ErrorCode::OffsetOutOfRange;
+        }
+        let (partition, code) = (&self.replica.name, error.code());
+        if !matches!(code, ErrorCode::ReplicaNotAvailable | ErrorCode::NotLeaderOrFollower) {
+            tracing::warn!(%partition, offset, %error, "records cannot be read from remote storage");
+        }
+        code
+    }
+}
+
+fn not_ready() -> Error {
+    ApiError::new(ErrorCode::ReplicaNotAvailable, "the metadata of the copies is not read yet")
+        .into()
+}
+
+/// A failure of the store. A missing object is no reason for a consumer to skip records: it may be restored.
+pub(crate) fn store_error(error: archive::Error) -> Error {
+    match error {
+        archive::Error::Damaged(why) => Error::Corrupt(why),
+        other => ApiError::new(ErrorCode::KafkaStorageError, other.to_string()).into(),
+    }
+}
+
+/// Runs work that takes long, or waits for the disk, on another thread.
+async fn aside<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, Error> + Send + 'static,
+) -> Result<T, Error> {
+    let done = crate::blocking::spawn_blocking(work).await;
+    done.unwrap_or_else(|_| Err(ErrorCode::UnknownServerError.into()))
+}
+
+/// The error for a reader that needs the copy with `offset`, although it reads other records.
+fn missing_copy(offset: Offset) -> Error {
+    let text =
+        format!("the copy with the offset {offset} is missing, which may abort transactions");
+    ApiError::new(ErrorCode::KafkaStorageError, text).into()
+}

@@ -1,0 +1,254 @@
+//! Reads whole, checked batches from a copy.
+//!
+//! The offset index leads to a batch before the wanted one, and the headers lead on from there. Then the batches are
+//! read in one piece and checked. Damage may be in the cache alone, so a read that meets some is made once more.
+
+use bytes::Bytes;
+
+use super::{Piece, Remote, aside, store_error};
+use crate::archive::IndexKind;
+use crate::error::{Error, ErrorCode};
+use crate::log::copy::{check_batches, entry_before};
+use crate::log::txn_index::AbortedTxn;
+use crate::types::Offset;
+use crate::wire::records::{BatchHeader, split};
+
+/// Bytes that are read at once in search of a header: an index has an entry for every 4 KiB.
+const HEADERS_BYTES: usize = 16 << 10;
+/// Fewer bytes are checked on the caller's thread.
+const CHECKED_HERE_MAX: usize = 32 << 10;
+/// Fewer bytes are copied, so that they do not keep a whole chunk of the cache in memory.
+const COPIED_MAX: usize = 256 << 10;
+/// A header that claims a larger batch is damaged, unless the topic allows such batches.
+const BATCH_BYTES_MAX: usize = 128 << 20;
+/// So many bytes before the end of a copy, the download of the next one begins.
+const NEXT_COPY_BYTES: u64 = 16 << 20;
+
+/// Sound batches.
+#[derive(Clone, Debug, Default)]
+pub struct Records {
+    /// The batches.
+    pub bytes: Bytes,
+    /// The aborted transactions among them, for a reader that has asked for those.
+    pub aborted: Vec<AbortedTxn>,
+}
+
+/// The place of a batch in its segment.
+#[derive(Clone, Copy, Debug)]
+struct Place {
+    position: u64,
+    header: BatchHeader,
+}
+
+/// The bytes that a read must check at least.
+#[derive(Clone, Copy, Debug)]
+struct Span {
+    position: u64,
+    /// No batch in them may begin before this offset.
+    lowest: Offset,
+    /// The position and the size of the wanted batch.
+    wanted: (u64, usize),
+}
+
+impl Remote {
+    /// The batches from the one with `from` on that are below `up_to`: at least one if there is any, otherwise at most
+    /// `max_bytes`, and all of one copy.
+    pub async fn read(
+        &self,
+        (from, up_to): (Offset, Offset),
+        max_bytes: usize,
+        read_committed: bool,
+    ) -> Result<Records, ErrorCode> {
+        let reading = async {
+            let bytes = self.batches((from, up_to), max_bytes).await?;
+            let aborted =
+                if read_committed { self.aborted(&bytes, from).await? } else { Vec::new() };
+            Ok(Records { bytes, aborted })
+        };
+        reading.await.map_err(|error: Error| self.code_of(from, &error))
+    }
+
+    /// The batches of [`Remote::read`].
+    pub(crate) async fn batches(
+        &self,
+        (mut from, up_to): (Offset, Offset),
+        max_bytes: usize,
+    ) -> Result<Bytes, Error> {
+        while from < up_to {
+            let piece = self.piece(from)?;
+            let bytes = self.batches_in(&piece, (from, up_to), max_bytes).await?;
+            if !bytes.is_empty() {
+                return Ok(bytes);
+            }
+            // The copy ends in offsets without records: the topic was compacted once.
+            from = piece.until.max(from + 1);
+            if from < up_to && from >= self.view.local_start_offset() {
+                let view = self.view.clone();
+                return aside(move || {
+                    Ok(view.read(from, max_bytes, true, up_to)?.to_vec()?.into())
+                })
+                .await;
+            }
+        }
+        Ok(Bytes::new())
+    }
+
+    /// The same within one copy. Empty if it has no such batches.
+    pub(super) async fn batches_in(
+        &self,
+        piece: &Piece,
+        (from, up_to): (Offset, Offset),
+        max_bytes: usize,
+    ) -> Result<Bytes, Error> {
+        let offsets = (from, up_to.min(piece.until));
+        match self.try_batches(piece, offsets, max_bytes).await {
+            Err(Error::Corrupt(_)) => {
+                self.tier.storage.forget(&piece.key, 0..piece.size);
+                self.try_batches(piece, offsets, max_bytes).await
+            }
+            read => read,
+        }
+    }
+
+    async fn try_batches(
+        &self,
+        piece: &Piece,
+        (from, up_to): (Offset, Offset),
+        max_bytes: usize,
+    ) -> Result<Bytes, Error> {
+        let Span { position, lowest, wanted: (first, first_size) } =
+            self.locate(piece, from).await?;
+        let skipped = usize::try_from(first - position).unwrap_or(usize::MAX);
+        let len = skipped.saturating_add(max_bytes.max(first_size) + BatchHeader::SIZE);
+        let bytes = self.bytes(piece, position, len).await?;
+        let end = position + bytes.len() as u64;
+        if end + NEXT_COPY_BYTES >= piece.size {
+            self.prefetch(piece.until);
+        }
+        let (is_small, piece) = (bytes.len() <= CHECKED_HERE_MAX, piece.clone());
+        let check = move || {
+            let checked = check_batches(&bytes, lowest..piece.offsets.end, end >= piece.size);
+            if checked.len < skipped + first_size {
+                return Err(piece.damaged(checked.damage.unwrap_or_else(|| "cut short".into())));
+            }
+            // Damage behind the first batch is for the next read.
+            let sound = bytes.slice(skipped..checked.len);
+            let len = fitting(&sound, up_to, max_bytes, true);
+            Ok(match len <= COPIED_MAX {
+                true => Bytes::copy_from_slice(&sound[..len]),
+                false => sound.slice(..len),
+            })
+        };
+        if is_small { check() } else { aside(check).await }
+    }
+
+    /// Begins to download the copy with `offset`, unless this node has that record.
+    fn prefetch(&self, offset: Offset) {
+        if offset < self.view.local_start_offset()
+            && let Ok(next) = self.piece(offset)
+        {
+            self.tier.storage.prefetch(&next.key);
+        }
+    }
+
+    /// `len` bytes of a copy, or all up to its end.
+    async fn bytes(&self, piece: &Piece, position: u64, len: usize) -> Result<Bytes, Error> {
+        let left = usize::try_from(piece.size.saturating_sub(position)).unwrap_or(usize::MAX);
+        let len = len.min(left);
+        let bytes = self.tier.storage.read(&piece.key, position, len).await.map_err(store_error)?;
+        if bytes.len() == len { Ok(bytes) } else { Err(piece.damaged("it is cut short")) }
+    }
+
+    /// Finds the first batch that ends at `from` or later. A damaged index costs time, but gives no wrong answer.
+    async fn locate(&self, piece: &Piece, from: Offset) -> Result<Span, Error> {
+        let base = piece.offsets.start;
+        if from > base {
+            let index = self.index(piece, IndexKind::Offset).await?;
+            let entry = entry_before(&index, u32::try_from(from - base).unwrap_or(u32::MAX));
+            if let Some(entry) = entry.filter(|entry| u64::from(entry.position) < piece.size) {
+                let indexed = base + Offset::from(entry.offset);
+                match self.walk(piece, (entry.position.into(), indexed), from).await {
+                    Err(Error::Corrupt(_)) => {}
+                    found => return found,
+                }
+            }
+        }
+        self.walk(piece, (0, Offset::MAX), from).await
+    }
+
+    /// Walks over the headers from `position` on. The batch there must not end behind the offset `indexed`.
+    async fn walk(
+        &self,
+        piece: &Piece,
+        (mut position, indexed): (u64, Offset),
+        from: Offset,
+    ) -> Result<Span, Error> {
+        let allowed = usize::try_from(self.replica.settings().config.max_message_bytes);
+        let size_max = allowed.unwrap_or(0).max(BATCH_BYTES_MAX);
+        let mut before: Option<Place> = None;
+        while position < piece.size {
+            let bytes = self.bytes(piece, position, HEADERS_BYTES).await?;
+            let mut at = 0;
+            while let Some(header) = BatchHeader::parse(bytes.get(at..).unwrap_or_default())
+                .map_err(|error| piece.damaged(error))?
+            {
+                let place = Place { position: position + at as u64, header };
+                let last = header.base_offset.saturating_add(header.last_offset_delta.into());
+                if !piece.offsets.contains(&last)
+                    || header.size_in_bytes() > size_max
+                    || before.is_none() && last > indexed
+                {
+                    return Err(piece.damaged(format!("the header at byte {}", place.position)));
+                }
+                if last >= from {
+                    return Ok(span(piece, before, (place.position, Some(header))));
+                }
+                (before, at) = (Some(place), at + header.size_in_bytes());
+            }
+            if at == 0 {
+                return Err(piece.damaged("it ends within a header"));
+            }
+            position += at as u64;
+        }
+        Ok(span(piece, before, (position, None)))
+    }
+}
+
+/// The bytes to check for the wanted batch, or for the segment's end. Unless that batch continues the one before it,
+/// the one before is checked too: damage in its header could hide records.
+fn span(piece: &Piece, before: Option<Place>, wanted: (u64, Option<BatchHeader>)) -> Span {
+    let (base, size) =
+        (wanted.1.map(|one| one.base_offset), wanted.1.map(|one| one.size_in_bytes()));
+    let (position, lowest) = match before {
+        Some(before) if base == Some(before.header.next_offset()) => {
+            (wanted.0, before.header.next_offset())
+        }
+        Some(before) => (before.position, piece.offsets.start),
+        None => (wanted.0, piece.offsets.start),
+    };
+    Span { position, lowest, wanted: (wanted.0, size.unwrap_or(0)) }
+}
+
+/// The length of the first batches that end below `up_to` and fit into `max_bytes`. With `min_one` the first batch
+/// fits whatever its size.
+fn fitting(batches: &[u8], up_to: Offset, max_bytes: usize, min_one: bool) -> usize {
+    let mut len = 0;
+    for batch in split(batches).flatten() {
+        let end = len + batch.bytes().len();
+        if batch.header().last_offset() >= up_to || end > max_bytes && (len > 0 || !min_one) {
+            break;
+        }
+        len = end;
+    }
+    len
+}
+
+impl Records {
+    /// The first batches that fit into `max_bytes`. With `min_one` the first batch fits whatever its size.
+    pub fn first_batches(&self, max_bytes: usize, min_one: bool) -> Bytes {
+        match self.bytes.len() <= max_bytes {
+            true => self.bytes.clone(),
+            false => self.bytes.slice(..fitting(&self.bytes, Offset::MAX, max_bytes, min_one)),
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! Finds the first record that is not older than a time: in the copies, then in the local segments.
+//!
+//! The metadata has the newest timestamp of each copy, so most searches read one copy, from where its time index says.
+
+use std::sync::Arc;
+
+use super::{Piece, Remote, aside, not_ready};
+use crate::archive::IndexKind;
+use crate::error::{Error, ErrorCode};
+use crate::log::copy::{first_since_in, offset_before_time};
+use crate::log::lookup::{SearchError, TimedOffset};
+use crate::log::view::PartitionView;
+use crate::partition::replica::Replica;
+use crate::partition::table::PartitionTable;
+use crate::types::{Millis, Offset};
+use crate::wire::records::split;
+
+/// Bytes of batches that are searched at once.
+const STEP_BYTES: usize = 1 << 20;
+
+/// The first record of a partition that is not older than `timestamp`, whether the partition has copies or not. It may
+/// be above the high watermark. `failed` gives the code for an error in a local segment.
+pub async fn first_since(
+    table: &PartitionTable,
+    (replica, view): (&Arc<Replica>, &Arc<PartitionView>),
+    timestamp: Millis,
+    failed: impl Fn(&SearchError) -> ErrorCode,
+) -> Result<Option<TimedOffset>, ErrorCode> {
+    // All records below this offset are older.
+    let mut next = 0;
+    loop {
+        next = view.log_start_offset().max(next);
+        if next < view.local_start_offset() && replica.is_tiered() {
+            let remote = Remote::new(table, replica, view)?;
+            match remote.search(timestamp, &mut next).await {
+                Ok(None) => {}
+                Ok(found) => return Ok(found),
+                // The copy was deleted during the search.
+                Err(_) if next < view.log_start_offset() => {}
+                Err(error) => return Err(remote.code_of(next, &error)),
+            }
+            continue;
+        }
+        let local = view.clone();
+        let search = crate::blocking::spawn_blocking(move || local.offset_for_timestamp(timestamp));
+        let found = search.await.map_err(|_| ErrorCode::UnknownServerError)?;
+        // Otherwise a segment may have been deleted before it was searched.
+        if !replica.is_tiered() || next.max(view.log_start_offset()) >= view.local_start_offset() {
+            return found.map_err(|error| failed(&error));
+        }
+    }
+}
+
+impl Remote {
+    /// Searches the first copy from `next` on that is new enough, and moves `next` behind the older records.
+    async fn search(
+        &self,
+        timestamp: Millis,
+        next: &mut Offset,
+    ) -> Result<Option<TimedOffset>, Error> {
+        let local_start = self.view.local_start_offset();
+        // Until then the log may lack the epochs of old copies, and a search would pass over them.
+        if self.view.highest_remote_offset().is_none() && self.piece(*next).is_err() {
+            return Err(not_ready());
+        }
+        let (copies, epochs) = (self.copies()?, self.view.epochs());
+        let found = copies
+            .chain(*next, &epochs)
+            .take_while(|(_, offsets)| offsets.start < local_start)
+            .find(|(copy, _)| copy.max_timestamp >= timestamp)
+            .map(|(copy, offsets)| (Piece::new(&copies, copy, offsets.end), offsets.start));
+        let Some((piece, first)) = found else {
+            *next = local_start.max(*next);
+            return Ok(None);
+        };
+        *next = first.max(*next);
+        let index = self.index(&piece, IndexKind::Time).await?;
+        let older = aside(move || Ok(offset_before_time(&index, timestamp))).await?;
+        let indexed = piece.offsets.start + Offset::from(older);
+        let mut from = if indexed < piece.offsets.end { indexed.max(*next) } else { *next };
+        while from < piece.until {
+            let batches = self.batches_in(&piece, (from, piece.until), STEP_BYTES).await?;
+            let Some(last) = split(&batches).flatten().last() else { break };
+            let behind = last.header().next_offset();
+            if let found @ Some(_) =
+                aside(move || first_since_in(&batches, timestamp, from)).await?
+            {
+                return Ok(found);
+            }
+            from = behind;
+        }
+        *next = piece.until.max(*next + 1);
+        Ok(None)
+    }
+
+    /// The newest timestamp in the copy with `offset`, by the metadata alone.
+    pub fn newest_timestamp_at(&self, offset: Offset) -> Option<Millis> {
+        let copies = self.copies().ok()?;
+        copies.at(offset, &self.view.epochs()).map(|copy| copy.max_timestamp)
+    }
+}

@@ -1,0 +1,220 @@
+//! A follower whose next records the leader has only in remote storage (`OFFSET_MOVED_TO_TIERED_STORAGE`).
+//!
+//! It asks the leader where its local log begins, and finds the copy with the record before that. Then its own log
+//! begins anew behind that copy, with the copy's leader epochs and producers. With KIP-1023 an empty log begins behind
+//! the last copy instead. A follower that repairs a segment keeps its log, and takes the batches from the copies.
+
+use std::sync::Arc;
+
+use super::fetcher_actor::FetcherSpec;
+use super::messages::{EARLIEST, Follower, found_in};
+use super::position::{Beginning, Followed, LeaderOffsets, Moved, Task};
+use crate::archive::IndexKind;
+use crate::client::Connection;
+use crate::error::{ApiError, Error, ErrorCode};
+use crate::log::epochs::{self, EpochEntry};
+use crate::log::producers::snapshot;
+use crate::metrics::RemoteEvent;
+use crate::remote_log::Tier;
+use crate::remote_read::{Remote, store_error};
+use crate::types::{LeaderEpoch, Offset, TopicIdPartition};
+use crate::wire::messages::list_offsets::ListOffsetsResponse;
+use crate::wire::messages::offset_for_leader_epoch::{
+    OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse, OffsetForLeaderPartition,
+    OffsetForLeaderTopic,
+};
+
+/// The timestamp that stands for the start of the local log.
+const EARLIEST_LOCAL: i64 = -4;
+/// The timestamp that stands for the offset behind the last copy.
+const EARLIEST_PENDING_UPLOAD: i64 = -6;
+
+/// Bytes that a repair takes from a copy in one step.
+const REPAIR_BYTES: usize = 1 << 20;
+
+/// After so many errors in a row, metadata that is still being read no longer explains them.
+const LASTING_ERRORS: u32 = 35;
+
+/// The place in the leader's log from which a follower wants records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Target {
+    /// The leader's log start offset.
+    log_start: Offset,
+    /// The offset, and its leader epoch.
+    at: EpochEntry,
+    /// The leader epoch of the record before it.
+    epoch_before: LeaderEpoch,
+}
+
+/// Asks the leader for the targets of these partitions. `skips_copied` is the setting of KIP-1023.
+pub(super) async fn ask_targets(
+    follower: Follower,
+    connection: Arc<Connection>,
+    moved: Vec<Moved>,
+    skips_copied: bool,
+) -> Vec<(Moved, Result<Target, ErrorCode>)> {
+    let partitions: Vec<_> = moved.iter().map(|one| (one.id, one.followed.clone())).collect();
+    let ask = async |timestamp| {
+        let request = follower.list_offsets(&partitions, timestamp);
+        connection.ask(&request).await.map_err(ErrorCode::from)
+    };
+    let pending =
+        async { if skips_copied { Some(ask(EARLIEST_PENDING_UPLOAD).await) } else { None } };
+    // Together, because each answer may wait behind a fetch.
+    let (start, local, pending) = tokio::join!(biased; ask(EARLIEST), ask(EARLIEST_LOCAL), pending);
+    let target_of = |one: &Moved| {
+        let found = |response: &Result<ListOffsetsResponse, ErrorCode>| {
+            found_in(response.as_ref().map_err(|code| *code)?, &one.id, &one.followed)
+        };
+        let is_empty = one.position.start == one.position.end;
+        let at = match pending.as_ref().filter(|_| is_empty).map(found) {
+            None | Some(Err(ErrorCode::UnsupportedVersion)) => found(&local)?,
+            Some(pending) => pending?,
+        };
+        Ok(Target { log_start: found(&start)?.start_offset, at, epoch_before: at.epoch })
+    };
+    let mut targets: Vec<_> = moved.into_iter().map(|one| (target_of(&one), one)).collect();
+    let request = earlier_epochs(follower, &targets);
+    if !request.topics.is_empty() {
+        let response = connection.ask(&request).await.map_err(ErrorCode::from);
+        for (target, one) in &mut targets {
+            *target = target.and_then(|target| with_epoch_before(target, one, &response));
+        }
+    }
+    targets.into_iter().map(|(target, one)| (one, target)).collect()
+}
+
+/// Asks where the epochs before those of the targets end.
+fn earlier_epochs(
+    follower: Follower,
+    targets: &[(Result<Target, ErrorCode>, Moved)],
+) -> OffsetForLeaderEpochRequest {
+    let mut topics: Vec<OffsetForLeaderTopic> = Vec::new();
+    for (target, Moved { id, followed, .. }) in targets {
+        let Some(target) = target.ok().filter(|target| target.at.epoch > 0) else { continue };
+        let partition = OffsetForLeaderPartition {
+            partition: id.partition,
+            current_leader_epoch: followed.leader_epoch,
+            leader_epoch: target.at.epoch - 1,
+            ..Default::default()
+        };
+        match topics.iter_mut().rfind(|known| *known.topic == *followed.topic) {
+            Some(known) => known.partitions.push(partition),
+            None => topics.push(OffsetForLeaderTopic {
+                topic: followed.topic.to_string(),
+                partitions: vec![partition],
+                ..Default::default()
+            }),
+        }
+    }
+    OffsetForLeaderEpochRequest { replica_id: follower.node_id, topics, ..Default::default() }
+}
+
+/// Corrects the epoch before a target that is the first offset of its own epoch.
+fn with_epoch_before(
+    target: Target,
+    Moved { id, followed, .. }: &Moved,
+    response: &Result<OffsetForLeaderEpochResponse, ErrorCode>,
+) -> Result<Target, ErrorCode> {
+    if target.at.epoch <= 0 {
+        return Ok(target);
+    }
+    let topics = response.as_ref().map_err(|code| *code)?.topics.iter();
+    let mut ends =
+        topics.filter(|one| *one.topic == *followed.topic).flat_map(|one| &one.partitions);
+    let end = ends.find(|one| one.partition == id.partition);
+    let end = end.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    match end.error_code {
+        0 if end.end_offset >= target.at.start_offset => {
+            Ok(Target { epoch_before: end.leader_epoch, ..target })
+        }
+        0 => Ok(target),
+        code => Err(ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError)),
+    }
+}
+
+/// The task with which a follower goes on. Waits for remote storage.
+pub(super) async fn next_task(
+    spec: &FetcherSpec,
+    moved: &Moved,
+    target: Target,
+) -> Result<Task, ErrorCode> {
+    let Moved { id, followed: Followed { topic, .. }, errors, .. } = moved;
+    try_next_task(spec, moved, target).await.map_err(|error| {
+        spec.metrics.tiering.count(topic, RemoteEvent::BuildError, 1);
+        let (topic, partition) = (&**topic, id.partition);
+        let is_usual = error.code() == ErrorCode::ReplicaNotAvailable;
+        if (*errors == 0 && !is_usual) || *errors == LASTING_ERRORS {
+            tracing::warn!(topic, partition, %error, "a follower cannot go on from remote storage");
+        } else {
+            tracing::debug!(topic, partition, %error, "a follower cannot go on from remote storage");
+        }
+        error.code()
+    })
+}
+
+async fn try_next_task(spec: &FetcherSpec, moved: &Moved, target: Target) -> Result<Task, Error> {
+    let (id, after) = (&moved.id, moved.position);
+    let replica = spec.table.get(id).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let Some(tier) = spec.table.tier() else {
+        let text = "remote.log.storage.system.enable is false on this node";
+        return Err(ApiError::new(ErrorCode::InvalidConfig, text).into());
+    };
+    if !replica.is_tiered() {
+        return Err(not_yet("the topic has no remote storage by the metadata of this node"));
+    }
+    if after.is_doubtful && replica.with_log(|log| log.repair_offset().is_some()).await? {
+        let remote = Remote::new(&spec.table, &replica, &replica.view().await?)?;
+        let records = remote.batches((after.end, Offset::MAX), REPAIR_BYTES).await?;
+        let leader =
+            LeaderOffsets { start: target.log_start, high_watermark: after.high_watermark };
+        return Ok(Task::Append { after, records, leader });
+    }
+    if target.at.start_offset <= target.log_start.max(after.end) {
+        return Err(not_yet("the leader's log has changed since its answer"));
+    }
+    spec.metrics.tiering.count(&moved.followed.topic, RemoteEvent::BuildRequest, 1);
+    Ok(Task::Begin { after, beginning: Box::new(beginning(tier, id, target).await?) })
+}
+
+/// The state of the log at the end of the copy that has the record before the target.
+async fn beginning(tier: &Tier, id: &TopicIdPartition, target: Target) -> Result<Beginning, Error> {
+    let Target { log_start, at, epoch_before } = target;
+    let copies =
+        tier.copies(id).ok_or_else(|| not_yet("the metadata of the copies is not read yet"))?;
+    // After an unclean election that copy may go on with records that the leader has not. Then it takes the next one.
+    let before = copies.find(at.start_offset - 1, epoch_before).filter(|copy| {
+        let has_next_epoch = copy.epochs().any(|entry| entry == at);
+        copy.end_offset < at.start_offset || epoch_before == at.epoch || has_next_epoch
+    });
+    let copy = before.or_else(|| copies.find(at.start_offset, at.epoch)).ok_or_else(|| {
+        not_yet(&format!("no copy has the offset {} of epoch {epoch_before}", at.start_offset - 1))
+    })?;
+    let (key, offset) = (copies.key(copy), copy.end_offset.saturating_add(1));
+    let last_epoch = copy.epochs().filter(|entry| entry.start_offset < offset).last();
+    let index = async |kind| {
+        tier.storage.index(&key, kind).await.map(Option::unwrap_or_default).map_err(store_error)
+    };
+    let (text, producers) =
+        (index(IndexKind::LeaderEpochs).await?, index(IndexKind::Producers).await?);
+    let checked =
+        snapshot::decode(&producers).and_then(|_| epochs::decode(&text)).and_then(|epochs| {
+            let fits = epochs.epoch_for_offset(offset - 1) == last_epoch.map(|entry| entry.epoch);
+            if fits {
+                Ok(epochs)
+            } else {
+                Err("its leader epochs differ from its metadata".to_owned())
+            }
+        });
+    let epochs = checked.map_err(|why| {
+        // The damage may be in the cache alone.
+        tier.storage.forget(&key, 0..0);
+        Error::Corrupt(format!("the copy {} is damaged: {why}", key.id))
+    })?;
+    Ok(Beginning { log_start, offset, epochs, producers })
+}
+
+/// The error for a state that usually passes by itself.
+fn not_yet(text: &str) -> Error {
+    ApiError::new(ErrorCode::ReplicaNotAvailable, text.to_owned()).into()
+}

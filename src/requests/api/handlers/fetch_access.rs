@@ -1,0 +1,73 @@
+//! Finds the replicas of a fetch, and the partitions that its sender may not read.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::api::context::Call;
+use crate::api::fetch_session::{TopicRef, Wanted};
+use crate::api::permissions;
+use crate::error::ErrorCode;
+use crate::metadata::Image;
+use crate::partition::replica::Replica;
+use crate::types::{TopicIdPartition, Uuid};
+
+/// The partitions that the caller may not read; empty without an authorizer. Checked once for each topic, however long
+/// the request waits.
+pub(super) fn refused(call: &Call, wanted: &[Wanted], from_follower: bool) -> Vec<bool> {
+    if !call.is_guarded() {
+        return Vec::new();
+    }
+    if from_follower {
+        return vec![!call.may_cluster(&permissions::FETCH_AS_FOLLOWER); wanted.len()];
+    }
+    let image = call.context.image();
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    let names: Vec<Option<&str>> = wanted.iter().map(|wanted| topic_of(&image, wanted)).collect();
+    for name in names.iter().flatten() {
+        *counts.entry(name).or_default() += 1;
+    }
+    let granted: BTreeMap<&str, bool> = counts
+        .iter()
+        .map(|(name, count)| (*name, call.may_all(&permissions::FETCH, name, *count)))
+        .collect();
+    // An unknown topic is not denied: it gets an error of its own.
+    let is_refused =
+        |name: &Option<&str>| name.is_some_and(|name| granted.get(name) == Some(&false));
+    names.iter().map(is_refused).collect()
+}
+
+/// The topic's name, if the topic exists.
+fn topic_of<'a>(image: &'a Image, wanted: &'a Wanted) -> Option<&'a str> {
+    match &wanted.topic {
+        TopicRef::Name(name) => Some(name),
+        TopicRef::Id(id) => image.topics.name(*id).map(|name| &**name),
+    }
+}
+
+/// The replica, if this node has it.
+pub(super) fn find(
+    call: &Call,
+    wanted: &Wanted,
+    is_follower: bool,
+) -> Result<Arc<Replica>, ErrorCode> {
+    let (topic_id, unknown) = match &wanted.topic {
+        TopicRef::Id(id) => (*id, ErrorCode::UnknownTopicId),
+        TopicRef::Name(name) => (
+            call.context.image().topics.id(name).unwrap_or(Uuid::ZERO),
+            ErrorCode::UnknownTopicOrPartition,
+        ),
+    };
+    let id = TopicIdPartition { topic_id, partition: wanted.partition };
+    if is_follower && let Some(replica) = call.context.partitions.get(&id) {
+        // Before the metadata are published here: producers may wait for this follower already.
+        return Ok(replica);
+    }
+    call.context.replica(&id).map_err(|code| match code {
+        ErrorCode::UnknownTopicOrPartition
+            if call.context.image().topics.by_id(topic_id).is_none() =>
+        {
+            unknown
+        }
+        code => code,
+    })
+}

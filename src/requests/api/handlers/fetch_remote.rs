@@ -1,0 +1,260 @@
+//! The partitions of a fetch whose records are in remote storage.
+//!
+//! A round of a fetch never waits for the store. It starts a read for each such partition, all at the same time, and a
+//! later round, or a later request, takes the result. The records count for the same `max_bytes` as local ones.
+//!
+//! ```text
+//! local records, enough of them   the response leaves; the reads go on for the next request
+//! records of some reads           it waits a moment for the other reads
+//! nothing yet                     it waits up to remote.fetch.max.wait.ms, whatever max_wait_ms and min_bytes say
+//! an error that may pass          it waits as long for other records, so that the client does not ask without a pause
+//! beyond the quota                it waits as for a partition without new records
+//! ```
+
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::Poll;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::fetch_read::{Limits, Read, aborted_transaction};
+use crate::api::context::Call;
+use crate::api::fetch_session::Wanted;
+use crate::error::{Error, ErrorCode};
+use crate::log::view::RecordsSlice;
+use crate::metrics::Metrics;
+use crate::partition::replica::Replica;
+use crate::remote_read::readers::{Order, RemoteRead};
+use crate::remote_read::{Records, Remote};
+use crate::types::{Offset, TopicIdPartition};
+
+/// One response has at most so many bytes of remote records, and one partition in it half as many: they wait in memory
+/// for the client.
+const BYTES_MAX: usize = 16 << 20;
+/// How long the first records wait for those of other reads.
+const OTHERS_WAIT: Duration = Duration::from_millis(10);
+
+/// The place of a partition's next records.
+#[derive(Debug, Default)]
+pub(in crate::api) enum Source {
+    /// The local log.
+    #[default]
+    Local,
+    /// Remote storage.
+    Remote,
+    /// A damaged local segment, which may have a copy.
+    Damaged(Box<Error>),
+}
+
+/// The remote reads of one request. Costs nothing while it has none.
+#[derive(Default)]
+pub(in crate::api) struct RemoteReads(Option<Box<Waiting>>);
+
+struct Waiting {
+    reads: BTreeMap<(TopicIdPartition, Offset), Kept>,
+    /// The end of `remote.fetch.max.wait.ms`.
+    deadline: Instant,
+    /// When a round has first had remote records.
+    first_at: Option<Instant>,
+    /// The bytes that this round has taken, or that the reads that it waits for may bring.
+    bytes: usize,
+    metrics: Arc<Metrics>,
+}
+
+struct Kept {
+    read: RemoteRead,
+    /// Its part in the present round; none if the round has not come to it.
+    part: Option<Part>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Part {
+    Awaited,
+    Taken,
+    /// It has ended, but the response has no room for its records.
+    Left,
+}
+
+impl Drop for Waiting {
+    fn drop(&mut self) {
+        let taken = self.reads.values().filter(|kept| kept.part == Some(Part::Taken));
+        taken.for_each(|kept| kept.read.release());
+        if self.awaited().next().is_some() && Instant::now() >= self.deadline {
+            self.metrics.tiering.expired_fetches.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+}
+
+impl RemoteReads {
+    /// Begins a round. Forgets the reads that the last one has not asked for.
+    pub(in crate::api) fn begin_round(&mut self) {
+        if let Some(waiting) = &mut self.0 {
+            waiting.reads.retain(|_, kept| kept.part.take().is_some());
+            waiting.bytes = 0;
+        }
+    }
+
+    /// Completes the read of a partition whose records are not in the local log. `room` is the rest of the response,
+    /// and whether a larger first batch is sent all the same.
+    pub(in crate::api) fn complete(
+        &mut self,
+        (call, limits): (&Call, &Limits),
+        (replica, wanted): (&Arc<Replica>, &Wanted),
+        room: (usize, bool),
+        mut read: Read,
+    ) -> Read {
+        if matches!(read.source, Source::Local) {
+            return read;
+        }
+        // New records of this partition are no reason for another round.
+        let Some((view, up_to)) = read.view.take() else { return read };
+        let (context, from) = (&call.context, wanted.fetch_offset);
+        let remote = Remote::new(&context.partitions, replica, &view);
+        let waiting = self.0.get_or_insert_with(|| Box::new(Waiting::new(call)));
+        if let Source::Damaged(error) = &read.source {
+            let is_mended = remote.is_ok_and(|remote| context.readers.mend(remote, from));
+            return match is_mended {
+                true => failed(read, ErrorCode::ReplicaNotAvailable),
+                false => {
+                    Read::refused(replica, wanted.partition, replica.report_damage(from, error))
+                }
+            };
+        }
+        let max_bytes = usize::try_from(wanted.max_bytes).unwrap_or(0).min(limits.max_bytes);
+        let (max_bytes, read_committed) = (max_bytes.min(BYTES_MAX / 2), limits.read_committed);
+        let order = Order { from, up_to, max_bytes, read_committed };
+        match remote {
+            _ if from >= up_to => read,
+            Ok(remote) => waiting.take(call, (remote, replica.id), order, room, read),
+            Err(code) => failed(read, code),
+        }
+    }
+
+    /// The time until which the request waits after a round; none if it has no remote partition. `deadline` is the end
+    /// of the request's own wait.
+    pub(in crate::api) fn wait_end(
+        &mut self,
+        reads: &[Read],
+        limits: &Limits,
+        deadline: Instant,
+    ) -> Option<Instant> {
+        let (waiting, now) = (self.0.as_mut()?, Instant::now());
+        let (local, remote): (Vec<_>, Vec<_>) =
+            reads.iter().partition(|read| matches!(read.source, Source::Local));
+        let counted: usize = local.iter().map(|read| read.counted()).sum();
+        let is_awaiting = waiting.awaited().next().is_some();
+        let is_enough = counted >= limits.min_bytes && (counted > 0 || !is_awaiting);
+        Some(if is_enough || reads.iter().any(Read::ends_wait) {
+            now
+        } else if remote.iter().any(|read| read.bytes() > 0) {
+            let first_at = *waiting.first_at.get_or_insert(now);
+            if is_awaiting { waiting.deadline.min(first_at + OTHERS_WAIT) } else { now }
+        } else if is_awaiting && counted == 0 {
+            waiting.deadline
+        } else if is_awaiting || remote.iter().any(|read| read.error().is_some()) {
+            waiting.deadline.min(deadline)
+        } else {
+            deadline
+        })
+    }
+
+    /// Waits until `other` is ready, or a read ends that the last round has waited for.
+    pub(in crate::api) async fn ended_or(&self, mut other: impl Future<Output = ()> + Unpin) {
+        let Some(waiting) = &self.0 else { return other.await };
+        let mut ends: Vec<_> = waiting.awaited().map(|read| Box::pin(read.ended())).collect();
+        poll_fn(|cx| match ends.iter_mut().any(|end| end.as_mut().poll(cx).is_ready()) {
+            true => Poll::Ready(()),
+            false => std::pin::Pin::new(&mut other).poll(cx),
+        })
+        .await;
+    }
+}
+
+impl Waiting {
+    fn new(call: &Call) -> Self {
+        let wait_ms = u64::try_from(call.context.config.load().remote_fetch_max_wait_ms());
+        Self {
+            reads: BTreeMap::new(),
+            deadline: Instant::now() + Duration::from_millis(wait_ms.unwrap_or(0)),
+            first_at: None,
+            bytes: 0,
+            metrics: call.context.metrics.clone(),
+        }
+    }
+
+    fn awaited(&self) -> impl Iterator<Item = &RemoteRead> {
+        self.reads.values().filter(|kept| kept.part == Some(Part::Awaited)).map(|kept| &kept.read)
+    }
+
+    /// Takes the result of the partition's read, which it starts if the response has room for more.
+    fn take(
+        &mut self,
+        call: &Call,
+        (remote, id): (Remote, TopicIdPartition),
+        order: Order,
+        (left, min_one): (usize, bool),
+        mut read: Read,
+    ) -> Read {
+        let (readers, key) = (&call.context.readers, (id, order.from));
+        let left = left.min(BYTES_MAX.saturating_sub(self.bytes));
+        let known = self.reads.remove(&key).map(|kept| kept.read);
+        let started = match known.or_else(|| readers.started(&remote, &order)) {
+            Some(started) => started,
+            None if left == 0 && (self.bytes > 0 || !min_one) => return read,
+            None => match readers.start(remote, order) {
+                Ok(started) => started,
+                Err(pause_ms) => {
+                    let pause = Duration::from_millis(pause_ms.clamp(1, 1_000).unsigned_abs());
+                    read.withheld = Some(Instant::now() + pause);
+                    return read;
+                }
+            },
+        };
+        let part = match started.result() {
+            None => {
+                self.bytes += order.max_bytes;
+                Part::Awaited
+            }
+            Some(Ok(records)) => {
+                let is_taken = fill(&mut read, &records, &order, (left, min_one));
+                self.bytes += read.bytes();
+                if is_taken { Part::Taken } else { Part::Left }
+            }
+            Some(Err(code)) => {
+                read = failed(read, code);
+                Part::Taken
+            }
+        };
+        self.reads.insert(key, Kept { read: started, part: Some(part) });
+        read
+    }
+}
+
+/// Gives a partition the batches that fit. False if there are some, and none fits.
+fn fill(read: &mut Read, records: &Records, order: &Order, (left, min_one): (usize, bool)) -> bool {
+    let batches = records.first_batches(left.min(order.max_bytes), min_one);
+    if batches.is_empty() {
+        return records.bytes.is_empty();
+    }
+    if order.read_committed {
+        let aborted = records.aborted.iter().map(aborted_transaction);
+        read.data.aborted_transactions = Some(aborted.collect());
+    }
+    read.slices = vec![RecordsSlice::in_memory(batches)];
+    true
+}
+
+/// The partition with an error. The response waits for other records if the error may pass by itself.
+fn failed(read: Read, code: ErrorCode) -> Read {
+    let mut failed = Read::failed(read.data.partition_index, code);
+    if matches!(code, ErrorCode::ReplicaNotAvailable | ErrorCode::KafkaStorageError) {
+        failed.source = Source::Remote;
+    }
+    if matches!(code, ErrorCode::CorruptMessage | ErrorCode::KafkaStorageError) {
+        failed.traffic = read.traffic;
+    }
+    failed
+}
