@@ -2,12 +2,14 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use super::fault::{Fault, check};
 use crate::client::Cluster;
-use crate::types::{NodeId, Offset, PartitionId};
+use crate::client::offsets::is_remote;
+use crate::types::{NodeId, Offset, PartitionId, TopicPartition};
 use crate::wire::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
 use crate::wire::records::{Batch, Record, split};
 
@@ -18,6 +20,8 @@ const RESPONSE_BYTES: i32 = 4 << 20;
 const PARTITION_BYTES: i32 = 1 << 20;
 /// The most that a batch may unpack to.
 const UNPACKED_BYTES: usize = 64 << 20;
+/// So often a search asks again for records that remote storage has not given yet, with this pause.
+const REMOTE_TRIES: (u32, Duration) = (20, Duration::from_millis(100));
 
 /// From where a search goes on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -146,6 +150,7 @@ pub(super) async fn read(
     show: &Show<'_>,
     budget: &mut usize,
 ) -> Result<(), Fault> {
+    let mut tries = 0;
     while *budget > 0 {
         let mut leaders: BTreeMap<NodeId, Vec<FetchPartition>> = BTreeMap::new();
         for stretch in stretches.iter().filter(|stretch| !stretch.is_done()) {
@@ -162,13 +167,38 @@ pub(super) async fn read(
         for (leader, partitions) in leaders {
             received += fetch(cluster, (leader, topic), partitions, stretches, show).await?;
         }
-        // Nothing more can be read.
         if received == 0 {
-            break;
+            if !waits_for_remote(cluster, topic, stretches).await? {
+                // Nothing more can be read.
+                break;
+            }
+            tries += 1;
+            if tries > REMOTE_TRIES.0 {
+                return Err(Fault::unknown(
+                    "Remote storage has not given the records yet. Try again.",
+                ));
+            }
+            tokio::time::sleep(REMOTE_TRIES.1).await;
         }
         *budget = budget.saturating_sub(received);
     }
     Ok(())
+}
+
+/// Whether the next record of a stretch is in remote storage.
+async fn waits_for_remote(
+    cluster: &mut Cluster,
+    topic: &str,
+    stretches: &[Stretch],
+) -> Result<bool, Fault> {
+    for stretch in stretches.iter().filter(|stretch| !stretch.is_done()) {
+        let Some(leader) = cluster.leader(topic, stretch.partition) else { continue };
+        let at = TopicPartition::new(topic, stretch.partition);
+        if is_remote(&*cluster.node(leader).await?, &at, stretch.at).await? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Reads on from one leader. Returns the number of bytes that have come.

@@ -15,7 +15,7 @@ use crate::cli::kafka::acls::describe_all;
 use crate::cli::kafka::groups::every_group;
 use crate::cli::options::Exception;
 use crate::cli::tool::{IncludeList, exception_class, terse};
-use crate::client::offsets::{EARLIEST, LATEST, committed, list_offsets};
+use crate::client::offsets::{EARLIEST, LATEST, committed, is_remote, list_offsets};
 use crate::client::{ClientError, Cluster};
 use crate::error::ErrorCode;
 use crate::types::{LeaderEpoch, Millis, OFFSETS_TOPIC, Offset, TopicPartition, is_internal_topic};
@@ -387,6 +387,10 @@ async fn fetch_once(
     let records = found.records.unwrap_or_default();
     // A log may end in offsets without records, which no batch leads over.
     let is_gap = records.is_empty() && answer.throttle_time_ms == 0;
+    if is_gap && is_remote(&connection, at, from).await? {
+        // Remote storage has not answered yet, or a quota holds the records back.
+        return Err(ClientError::Api(ErrorCode::ReplicaNotAvailable.into()));
+    }
     let from = if is_gap { from.max(found.last_stable_offset) } else { from };
     let chunk = Chunk::new(at.clone(), from, records);
     Ok(chunk.without(found.aborted_transactions))
