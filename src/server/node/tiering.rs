@@ -87,6 +87,7 @@ impl Opened {
         let peers = || to_brokers(&context.config, &context.image, routes);
         let shared = Tiering::new(Surroundings {
             node_id: context.node_id,
+            cluster_id: context.cluster_id.clone(),
             tier: context.partitions.tier()?.clone(),
             settings: self.settings,
             table: context.partitions.clone(),

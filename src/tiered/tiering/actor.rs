@@ -201,7 +201,9 @@ impl Copier {
         let Some((role, replica)) =
             self.roles.get(&id).copied().zip(self.tiering.node.table.get(&id))
         else {
-            return self.comparing.end(id, None, now);
+            // A replica may be replaced by another in the same role.
+            let pause_ms = self.roles.contains_key(&id).then(|| self.tick_ms());
+            return self.comparing.end(id, pause_ms, now);
         };
         if !role.is_tiered {
             self.expiring.want(id, now);

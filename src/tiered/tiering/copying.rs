@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tokio::time::{sleep, timeout};
 
+use super::machine::ids;
 use super::machine::pace::deadline_ms;
 use super::{Tiering, duration};
 use crate::archive::NewCopy;
@@ -104,7 +105,7 @@ impl Tiering {
         let (epochs, start) = (view.epochs(), view.log_start_offset().max(segment.base_offset()));
         let original = self.check(replica, segment, end, epochs.clone()).await?;
         let copy = SegmentCopy::new(
-            Uuid::random(),
+            ids::of_cluster(Uuid::random(), &self.node.cluster_id),
             segment.base_offset()..end,
             epochs_in(&epochs, start, end),
         );

@@ -4,11 +4,13 @@
 //! `__remote_log_metadata` finds copies of a topic that does not exist, and finishes.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::sleep;
 
 use super::Tiering;
+use super::machine::ids::is_of_cluster;
 use crate::archive::Error as StoreError;
 use crate::metrics::RemoteEvent;
 use crate::partition::replica::Replica;
@@ -121,8 +123,13 @@ impl Tiering {
             topic.partitions.iter().filter(|(_, one)| one.leader == self.node.node_id)
         {
             self.tier().with_catalog(number, |catalog: &Catalog| {
-                let ids = catalog.iter().map(|copies| copies.partition().1);
-                let ids = ids.filter(|id| image.topics.by_id(id.topic_id).is_none());
+                let is_missing =
+                    |all: &&Arc<Copies>| image.topics.by_id(all.partition().1.topic_id).is_none();
+                let is_ours = |all: &&Arc<Copies>| {
+                    all.iter().any(|copy| is_of_cluster(copy.id, &self.node.cluster_id))
+                };
+                let ids =
+                    catalog.iter().filter(is_missing).filter(is_ours).map(|all| all.partition().1);
                 // A stray record in the wrong partition can never be followed by the one that ends it.
                 let ids = ids.filter(|id| self.tier().catalog_of(id) == number);
                 missing.extend(ids.map(|id| (id, before.get(&id).copied().unwrap_or(now))));

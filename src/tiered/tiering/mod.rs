@@ -26,7 +26,8 @@
 //! * A replica deletes a segment only when it has read that finished copies have its records, epoch by epoch.
 //! * A record about a copy is in the topic before any of its objects exists, and after all are gone.
 //! * The log start passes a copy before the copy is deleted.
-//! * A copy is deleted for a missing topic only when the metadata is known to be newer than the copy.
+//! * A copy is deleted for a missing topic only when the metadata is known to be newer than the copy, and this
+//!   cluster has made the copy.
 //! * No record is written that a broker of Kafka would stop at.
 //! * Every wait for the store or the topic ends, and a failure is repeated for ever, with pauses.
 
@@ -64,6 +65,8 @@ use crate::types::{Millis, NodeId, TopicIdPartition};
 pub struct Surroundings {
     /// This node's id.
     pub node_id: NodeId,
+    /// The cluster's id.
+    pub cluster_id: String,
     /// The store, and the remote log metadata in memory.
     pub tier: Arc<Tier>,
     /// The settings of the topic.

@@ -223,8 +223,14 @@ impl MetadataReader {
             tier.change_catalogs(|all| all.get_mut(&number).is_some_and(change))
         };
         match news {
-            News::End(end) => change(&|catalog| catalog.needed_offset.replace(end).is_none()),
-            News::Records(bytes) => {
+            News::End(end) => change(&|catalog| *catalog.needed_offset.get_or_insert(end) == end),
+            // The catalog has begun anew since the request.
+            News::Records(from, _)
+                if tier.with_catalog(number, |one| one.next_offset) < Some(from) =>
+            {
+                false
+            }
+            News::Records(_, bytes) => {
                 let decoded = reading::decode(&bytes);
                 match &decoded.error {
                     Some(error) => self.error.clone_from(error),

@@ -39,8 +39,8 @@ pub(super) struct Wish {
 pub(super) enum News {
     /// Its committed records end here.
     End(Offset),
-    /// Batches from the wished offset on; perhaps none.
-    Records(Bytes),
+    /// Batches from this offset on; perhaps none.
+    Records(Offset, Bytes),
     /// It does not have the wished offset, and starts here.
     OutOfRange(Offset),
     Failed(ErrorCode),
@@ -62,13 +62,15 @@ pub(super) async fn ask(
         Ok(response) if response.error_code == 0 => {
             for data in response.responses.into_iter().flat_map(|topic| topic.partitions) {
                 let number = data.partition_index;
+                let Some(wish) = wishes.iter().find(|wish| wish.number == number) else { continue };
                 match code(data.error_code) {
                     ErrorCode::None => {
-                        news.push((number, News::Records(data.records.unwrap_or_default())))
+                        news.push((
+                            number,
+                            News::Records(wish.offset, data.records.unwrap_or_default()),
+                        ));
                     }
-                    ErrorCode::OffsetOutOfRange => {
-                        lost.extend(wishes.iter().copied().filter(|wish| wish.number == number));
-                    }
+                    ErrorCode::OffsetOutOfRange => lost.push(*wish),
                     other => news.push((number, News::Failed(other))),
                 }
             }

@@ -332,6 +332,39 @@ fn the_copies_of_a_deleted_topic_go_even_if_its_leader_dies() {
 }
 
 #[test]
+fn the_records_of_another_cluster_delete_none_of_its_copies() {
+    simulate(|| async {
+        let mut first = Site::new(&[], &[]).await;
+        first.write(1).await;
+        first.until_stored(&[0]).await;
+        let mut records = Vec::new();
+        for number in [0, 1] {
+            let replica =
+                first.node().replicas().find(&TopicPartition::new(REMOTE_LOG_TOPIC, number));
+            let bytes =
+                replica.expect("it is here").read_bytes(0, 1 << 20).await.expect("it is open");
+            for batch in split(&bytes).map(|batch| batch.expect("it is whole")) {
+                records.push((number, [&[0; 8], &batch.bytes()[8..]].concat()));
+            }
+        }
+        first.kill().await;
+        // As after a restore from a backup.
+        let mut second = Site { files: MemoryFiles::new(), node: None, ..first };
+        format(&config(&QUICK), &second.files);
+        second.start(&[]).await;
+        eventually("it is created", || second.node().image().topics.id(REMOTE_LOG_TOPIC).is_some())
+            .await;
+        for (number, batch) in records {
+            let answer =
+                second.node().ask(&produce(REMOTE_LOG_TOPIC, number, batch.into()), PRODUCE).await;
+            assert_eq!(produced(&answer.expect("an answer")).error_code, 0);
+        }
+        tokio::time::sleep(Duration::from_secs(30)).await;
+        second.until_stored(&[0]).await;
+    });
+}
+
+#[test]
 fn copying_is_switched_off_and_on_and_then_all_copies_are_given_up() {
     simulate(|| async {
         let site = Site::new(&[], &[]).await;

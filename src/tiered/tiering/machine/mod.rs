@@ -6,6 +6,9 @@ pub(super) mod backlog;
 // The copies that are to be deleted.
 pub(super) mod expiry;
 
+// The ids of copies, which tell their cluster.
+pub(super) mod ids;
+
 // The quota of copies, and the pauses after failures.
 pub(super) mod pace;
 
