@@ -27,6 +27,8 @@ use crate::wire::records::{BatchBuilder, checksum};
 
 /// A file is finished when it has this size, in bytes.
 const FILE_BYTES: usize = 16 << 20;
+/// Its records are about topic ids that no other cluster has.
+const REMOTE_LOG_TOPIC: &str = "__remote_log_metadata";
 /// The size of a fetch, in bytes.
 const FETCH_BYTES: i32 = 8 << 20;
 /// The last version of Fetch that names topics.
@@ -82,7 +84,7 @@ async fn save_after(
     let mut saver = Saver { cluster, place, name, previous, progress };
     for topic in answer.topics {
         let name = topic.name.clone().unwrap_or_default();
-        if !is_internal_topic(&name) && topics.includes(&name)? {
+        if !is_internal_topic(&name) && name != REMOTE_LOG_TOPIC && topics.includes(&name)? {
             // Each wait for a leader takes a minute, and a lost broker may have led hundreds of topics.
             let is_hopeless = unread > 0 && !is_led(saver.cluster, &name).await?;
             let read = match is_hopeless {
