@@ -26,9 +26,9 @@ const TIME_MAX_MS: i64 = 24 * 3_600_000;
 const IDLE: [&str; 11] = [
     ".get.timeout.ms",
     ".thread.pool.size",
-    "metrics.num.samples",
-    "metrics.recording.level",
-    "metrics.sample.window.ms",
+    ".num.samples",
+    ".recording.level",
+    ".sample.window.ms",
     "key.prefix.mask",
     "storage.aws.checksum.check.enabled",
     "storage.overwrite.enabled",
