@@ -2,7 +2,7 @@
 
 use vltava_cluster::{metadata, quota, security};
 use vltava_network::{client, sasl, tls, transport};
-use vltava_objects::object_store;
+use vltava_objects::{archive, object_store};
 use vltava_protocol::{clock, encoding, error, java, re2, types, wire};
 use vltava_runtime::{config, host_name};
 use vltava_storage::{encryption, log};

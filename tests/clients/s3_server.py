@@ -4,6 +4,7 @@ It checks signatures and checksums, and has faults on demand. A test may read an
 """
 
 import base64
+import contextlib
 import hashlib
 import hmac
 import random
@@ -102,10 +103,9 @@ class Connection(BaseHTTPRequestHandler):
         pass
 
     def handle(self) -> None:
-        try:
+        # Tests kill nodes.
+        with contextlib.suppress(ConnectionError):
             super().handle()
-        except ConnectionError:
-            pass  # Its node was killed.
 
     def serve(self) -> None:
         store, length = self.store, int(self.headers.get("Content-Length", 0))

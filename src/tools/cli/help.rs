@@ -60,7 +60,7 @@ pub const HELP: &[(&str, &[&str])] = &[
     ("reassign-partitions", &[include_str!("usage/reassign-partitions.txt")]),
     ("rebalance", &[include_str!("usage/rebalance.txt")]),
     ("replica-verification", &[include_str!("usage/replica-verification.txt")]),
-    ("restore", &[include_str!("usage/restore.txt")]),
+    ("restore", &[include_str!("usage/restore.txt"), include_str!("usage/restore-tiered.txt")]),
     ("roll", &[include_str!("usage/roll.txt")]),
     ("why", &[include_str!("usage/why.txt")]),
     ("share-consumer-perf-test", &[include_str!("usage/share-consumer-perf-test.txt")]),

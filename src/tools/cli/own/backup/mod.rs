@@ -1,5 +1,7 @@
 //! `vltava backup` and `vltava restore`: records, committed offsets, settings, ACLs and quotas of a cluster, in a
 //! directory or in a bucket. Both are clients of Kafka's protocol, so that any Kafka cluster can be at either end.
+//!
+//! `tiered` is another restore, from the copies of tiered storage.
 
 mod bucket;
 mod leaders;
@@ -8,6 +10,7 @@ mod place;
 mod progress;
 mod restore;
 mod save;
+mod tiered;
 
 use super::command;
 use crate::cli::argparse::{Parsed, Program};
@@ -43,6 +46,9 @@ pub(in crate::cli) fn run_backup(args: &[String]) -> i32 {
 
 /// Brings a backup back.
 pub(in crate::cli) fn run_restore(args: &[String]) -> i32 {
+    if tiered::is_meant(args) {
+        return tiered::run(args);
+    }
     command::execute(&RESTORE, args, async |parsed| {
         restore(parsed).await?;
         Ok(0)

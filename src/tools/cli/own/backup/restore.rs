@@ -112,7 +112,7 @@ pub(super) async fn restore(
 }
 
 /// Makes all topics, or none if one of them exists.
-async fn create(
+pub(super) async fn create(
     cluster: &mut Cluster,
     topics: &[&Topic],
     replication_factor: Option<i16>,

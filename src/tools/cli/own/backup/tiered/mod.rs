@@ -1,0 +1,279 @@
+//! `vltava restore --from-tiered`: topics from the copies of their segments alone.
+//!
+//! No request of Kafka's protocol writes a record at a given offset. So the topics are made in the running cluster, and
+//! their empty partitions are then filled on the disk of a stopped broker.
+//!
+//! `survey` reads the facts of the copies, `plan` chooses among them, and `fill` writes a log.
+//!
+//! Invariants:
+//! * Nothing in the bucket changes, and no partition that has ever had a record.
+//! * A partition is filled as a whole, or stays empty.
+//! * Each copy that is left out or cut, and each range of missing offsets, is named.
+
+mod fill;
+mod plan;
+mod survey;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use super::leaders::{find_leader, no_leader};
+use super::manifest::{Partition, Topic};
+use super::restore::create;
+use crate::archive::{self, Archive, Settings, Surroundings};
+use crate::cli::argparse::{Parsed, Program};
+use crate::cli::own::command::{self, FAILED, Failure, counted};
+use crate::cli::tool::{self, IncludeList};
+use crate::cli::{complain, say, time};
+use crate::client::Cluster;
+use crate::client::offsets::{LATEST, list_offsets};
+use crate::clock::Clock;
+use crate::config::{Sources, parse_list};
+use crate::error::Error;
+use crate::log::cache::Limits;
+use crate::log::files::disk::Disk;
+use crate::log::manager::LogManager;
+use crate::log::names::Directory;
+use crate::types::{PartitionId, TopicId, TopicPartition};
+use fill::Target;
+use survey::Survey;
+
+const PROGRAM: Program = Program {
+    name: "vltava restore",
+    help: include_str!("../../../usage/restore-tiered.txt"),
+    commands: &[],
+};
+/// The most partitions of a topic that are believed: any folder in the bucket can claim a number.
+const PARTITIONS_MAX: PartitionId = 100_000;
+
+/// The partitions that have objects, by the names and ids of their topics.
+type Topics = BTreeMap<String, BTreeMap<TopicId, BTreeSet<PartitionId>>>;
+/// The same with one id for each name.
+type Chosen = BTreeMap<String, (TopicId, BTreeSet<PartitionId>)>;
+
+impl From<archive::Error> for Failure {
+    fn from(error: archive::Error) -> Self {
+        Self::new(error.to_string())
+    }
+}
+
+fn failed(error: Error) -> Failure {
+    Failure::new(error.to_string())
+}
+
+fn tell(line: String) {
+    say(&format!("{line}\n"));
+}
+
+/// Whether a command line of `vltava restore` is for this module.
+pub(super) fn is_meant(args: &[String]) -> bool {
+    args.iter().any(|arg| arg == "--from-tiered" || arg.starts_with("--from-tiered="))
+}
+
+pub(super) fn run(args: &[String]) -> i32 {
+    command::execute(&PROGRAM, args, async |parsed| {
+        let newest_bytes = command::number(parsed, "newest-bytes")?.map(i64::unsigned_abs);
+        let settings = settings_in(parsed.value("from-tiered").unwrap_or_default())?;
+        let archive = open(&settings)?;
+        let topics = topics_in(&archive, parsed).await?;
+        if parsed.has("list") {
+            return list(&archive, &topics, newest_bytes).await.map(|()| 0);
+        }
+        let (chosen, mut is_whole) = choose(topics, parsed.values("topic-id"))?;
+        if parsed.has("bootstrap-server") {
+            let mut cluster = tool::cluster_of(parsed, parsed.value("command-config"))?;
+            make(&mut cluster, &chosen).await?;
+        } else {
+            is_whole &= fill_node(&archive, &chosen, &settings, newest_bytes).await?;
+        }
+        Ok(if is_whole { 0 } else { FAILED })
+    })
+}
+
+/// The settings as a node would read them, with its variables and its references to secrets.
+fn settings_in(file: &str) -> Result<BTreeMap<String, String>, Failure> {
+    let variables = std::env::vars_os()
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
+    let sources = Sources {
+        file: Some(Path::new(file)),
+        variables: variables.collect(),
+        overrides: Vec::new(),
+    };
+    Ok(sources.settings().map_err(failed)?.0)
+}
+
+fn open(settings: &BTreeMap<String, String>) -> Result<Archive, Failure> {
+    let class = "remote.log.storage.manager.class.name";
+    let class =
+        settings.get(class).ok_or_else(|| Failure::new(format!("the settings lack {class}")))?;
+    let prefix = settings.get("remote.log.storage.manager.impl.prefix");
+    let prefix = prefix.map_or("rsm.config.", |prefix| prefix.trim());
+    let own = settings
+        .iter()
+        .filter_map(|(key, value)| Some((key.strip_prefix(prefix)?.to_owned(), value.clone())));
+    let settings = Settings::parse(class, prefix, &own.collect()).map_err(Failure::new)?;
+    // The cache's directory may be that of a node that runs.
+    let surroundings =
+        Surroundings { files: Arc::new(Disk), cache_dir: None, clock: Clock::System, store: None };
+    Archive::open(&settings, surroundings).map_err(Failure::new)
+}
+
+async fn topics_in(archive: &Archive, parsed: &Parsed) -> Result<Topics, Failure> {
+    let wanted = IncludeList::new(parsed.value("topics").unwrap_or(".*"))?;
+    let mut topics = Topics::new();
+    for (name, id, partition) in archive.partitions().await? {
+        if wanted.includes(&name)? && partition < PARTITIONS_MAX {
+            topics.entry(name).or_default().entry(id).or_default().insert(partition);
+        }
+    }
+    match topics.is_empty() {
+        true => Err(Failure::new("the store has no copies of such topics under its key.prefix")),
+        false => Ok(topics),
+    }
+}
+
+/// One topic for each name, and whether no name was left out because it has several.
+fn choose(topics: Topics, ids: &[String]) -> Result<(Chosen, bool), Failure> {
+    let is_known = |id: &&String| {
+        topics.values().flat_map(BTreeMap::keys).any(|known| known.to_string() == **id)
+    };
+    if let Some(id) = ids.iter().find(|id| !is_known(id)) {
+        return Err(Failure::new(format!("the store has no such topic with the id {id}")));
+    }
+    let (mut chosen, mut is_whole) = (Chosen::new(), true);
+    for (name, mut candidates) in topics {
+        let all = command::list(candidates.keys());
+        if candidates.len() > 1 {
+            candidates.retain(|id, _| ids.contains(&id.to_string()));
+        }
+        match candidates.pop_first().filter(|_| candidates.is_empty()) {
+            Some(one) => drop(chosen.insert(name, one)),
+            None => {
+                complain(&format!(
+                    "{name} is left out: the store has several topics of this name ({all}). --list shows them, and \
+                     --topic-id chooses one\n"
+                ));
+                is_whole = false;
+            }
+        }
+    }
+    Ok((chosen, is_whole))
+}
+
+async fn list(
+    archive: &Archive,
+    topics: &Topics,
+    newest_bytes: Option<u64>,
+) -> Result<(), Failure> {
+    for (name, candidates) in topics {
+        for (id, partitions) in candidates {
+            tell(format!("{name}, with the id {id}:"));
+            for partition in partitions {
+                let at = TopicPartition::new(name.clone(), *partition);
+                let Survey { plan, mut notes, modified, .. } =
+                    Survey::read(archive, &at, *id, newest_bytes).await?;
+                let parts = plan.parts();
+                if let (Some(first), Some(last)) = (parts.first(), parts.last()) {
+                    let (from, to, bytes) =
+                        (first.offsets.start, last.offsets.end - 1, plan.bytes());
+                    let time = time::iso(modified);
+                    tell(format!(
+                        "  {at}: offsets {from} to {to}, {bytes} bytes, last written {time}"
+                    ));
+                }
+                let gaps = parts.windows(2).map(|two| two[0].offsets.end..two[1].offsets.start);
+                notes.extend(gaps.filter(|gap| !gap.is_empty()).map(|gap| plan::missing(&gap)));
+                notes.iter().for_each(|note| tell(format!("  {at}: {note}")));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Makes the topics, and has the brokers make their directories.
+async fn make(cluster: &mut Cluster, chosen: &Chosen) -> Result<(), Failure> {
+    // The old settings are not in the bucket, and the cluster's own might delete the records at once.
+    let configs = [("cleanup.policy", "delete"), ("retention.bytes", "-1"), ("retention.ms", "-1")];
+    let topic = |(name, (_, partitions)): (&String, &(TopicId, BTreeSet<PartitionId>))| Topic {
+        name: name.clone(),
+        // A second replica would be empty, and as a leader it would have the filled one cut.
+        replication_factor: 1,
+        configs: configs.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
+        partitions: vec![
+            Partition::default();
+            partitions.last().map_or(1, |last| *last as usize + 1)
+        ],
+        ..Topic::default()
+    };
+    let topics: Vec<_> = chosen.iter().map(topic).collect();
+    create(cluster, &topics.iter().collect::<Vec<_>>(), None).await?;
+    let mut brokers = BTreeSet::new();
+    for topic in &topics {
+        for partition in (0..).take(topic.partitions.len()) {
+            let at = TopicPartition::new(topic.name.clone(), partition);
+            let asked = BTreeMap::from([(at.clone(), LATEST)]);
+            let opened = cluster.retry(async |cluster| {
+                let leader = find_leader(cluster, &at).await?;
+                let end = list_offsets(cluster, &asked, 0).await?.remove(&at);
+                let end = end.unwrap_or_else(|| Err(no_leader()));
+                end.map(|_| leader).inspect_err(|_| cluster.forget_leader(&at))
+            });
+            brokers.insert(opened.await?);
+        }
+        tell(format!("{}: made with {}", topic.name, counted(topic.partitions.len(), "partition")));
+    }
+    if !brokers.is_empty() {
+        tell(format!(
+            "Let nobody write to them yet. On each of the brokers {}: stop it, run this command without \
+             --bootstrap-server, and start it again.",
+            command::list(brokers)
+        ));
+    }
+    Ok(())
+}
+
+/// Fills the empty partitions of a stopped node. False if offsets are missing, or a partition is left out.
+async fn fill_node(
+    archive: &Archive,
+    chosen: &Chosen,
+    settings: &BTreeMap<String, String>,
+    newest_bytes: Option<u64>,
+) -> Result<bool, Failure> {
+    let dirs = settings.get("log.dirs").or_else(|| settings.get("log.dir"));
+    let dirs = dirs.ok_or_else(|| Failure::new("the settings lack log.dirs"))?;
+    let dirs: Vec<_> = parse_list(dirs).into_iter().map(PathBuf::from).collect();
+    if let Some(missing) = dirs.iter().find(|dir| !dir.is_dir()) {
+        return Err(Failure::new(format!("{} of log.dirs is no directory", missing.display())));
+    }
+    // It holds the locks of the directories, so that no node starts meanwhile.
+    let node = LogManager::open(Arc::new(Disk), &dirs, Limits::default());
+    let node = node.map_err(|error| Failure::new(format!("{error} The node must be stopped.")))?;
+    let (mut is_whole, mut found) = (true, node.discover().map_err(failed)?);
+    found.sort_by(|a, b| a.path.cmp(&b.path));
+    let mut count = 0;
+    for dir in found {
+        let Directory::Partition(at) = dir.kind else { continue };
+        let Some((id, _)) = chosen.get(&at.topic).filter(|(_, all)| all.contains(&at.partition))
+        else {
+            continue;
+        };
+        count += 1;
+        let tell = |line: String| tell(format!("{at}: {line}"));
+        match Target::check(&dir.path, &at, *id)? {
+            Ok(target) => {
+                let survey = Survey::read(archive, &at, *id, newest_bytes).await?;
+                is_whole &= target.fill(archive, survey, &tell).await?;
+            }
+            Err(why) => tell(format!("left as it is: {why}")),
+        }
+    }
+    match count {
+        0 => Err(Failure::new(
+            "this node has no partition of these topics: make them first, with --bootstrap-server",
+        )),
+        _ => Ok(is_whole),
+    }
+}
