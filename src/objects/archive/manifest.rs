@@ -81,6 +81,7 @@ pub(super) fn encode(copy: &NewCopy, written: &Written) -> Vec<u8> {
         "brokerId": copy.broker_id,
         "eventTimestampMs": copy.event_timestamp,
         "segmentLeaderEpochs": epochs.collect::<Map<_, _>>(),
+        "txnIdxEmpty": copy.transactions.is_none(),
     });
     manifest.to_string().into_bytes()
 }

@@ -41,7 +41,7 @@ use crate::types::{LeaderEpoch, Millis, NodeId, Offset, PartitionId, TopicId, Uu
 use cache::Cache;
 use sealing::KeyRing;
 use settings::Place;
-pub use settings::{Settings, is_secret};
+pub use settings::Settings;
 use worker::Worker;
 
 /// The name of one copy.

@@ -76,12 +76,6 @@ pub struct Settings {
     warnings: Vec<String>,
 }
 
-/// Whether the value of a key, without its prefix, must not be shown.
-pub fn is_secret(key: &str) -> bool {
-    let words = ["access.key", "token", "password", "username", "account.key", "connection.string"];
-    words.iter().any(|word| key.contains(word)) || key.ends_with("credentials.json")
-}
-
 /// The keys that are not read yet. An error never quotes a secret.
 struct Unread<'a> {
     prefix: &'a str,

@@ -1,5 +1,8 @@
 //! The objects of copies, byte for byte, and objects that somebody has changed.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+
 use super::*;
 use crate::object_store::Faults;
 use crate::random::seed_thread;
@@ -23,7 +26,7 @@ async fn a_plain_copy_is_that_of_aivens_plug_in() {
         r#""compression":false,"remoteLogSegmentMetadata":{"remoteLogSegmentId":{"topicIdPartition":{"#,
         r#""topicId":"AAAAAAAAAAAAAAAAAAAAAQ","topicPartition":{"topic":"my-orders","partition":2}},"#,
         r#""id":"BwcHBwcHBwcHBwcHBwcHBw"},"startOffset":4711,"endOffset":9710,"maxTimestampMs":1,"brokerId":3,"#,
-        r#""eventTimestampMs":2,"segmentLeaderEpochs":{"9":4711,"10":5000}}}"#
+        r#""eventTimestampMs":2,"segmentLeaderEpochs":{"9":4711,"10":5000},"txnIdxEmpty":true}}"#
     );
     assert_eq!(text(&rig, ".rsm-manifest"), manifest);
     assert_eq!(text(&rig, ".indexes"), "offsetsproducersepochs");
@@ -178,6 +181,21 @@ async fn an_encrypted_copy_needs_its_key_and_shows_each_change() {
         let error = Rig::on(&rig.memory, &settings).archive.size(&key()).await.expect_err("no key");
         assert!(matches!(&error, Error::Refused(why) if why.contains("encryption.")), "{error}");
     }
+}
+
+/// Aiven's plug-in has encrypted an index for the key pair of these tests.
+#[test]
+fn a_key_and_a_chunk_of_aivens_plug_in_are_opened() {
+    let data_key = "k:JOvpHs1CgjfENUEiIfTaTJ0WQcmtOu++ofGTi0aBSUMiJZPifkIaSlgWKbxJQP8/v0SCWYV5fgpL+De2d0aDtRPb\
+        r05fuIkkwUzsglU9ftTVdouNLJH9sL+CPNH0+8aFeoSmqnaWau9WU0OcdgfnBYKqnvp1HfVWsZVawJJ7CvvmPb/dIH\
+        npltR9PIHEL146n6c2Gg8JDG68xKo7x4BFWUqjvZGAbFKJWWZC+UgcwXn52Zowes7bE7Hl0l8HcTvk0+bLZ5YNo4sM\
+        tm5y3TD54Tzc6ykAIsRVhcfFhP2N7mawhXIq7jEXHUEfaysro9K/c7qCnSi30BX93zJsWSzTTg==";
+    let aad = "CiGzpowRbTIswyDbYIztgbojSaFQ8y6WAQW35R5Low0=";
+    let sealed = STANDARD.decode("aqWf44PJM5gNtYwai948BiKryMlyLOTnKD8fCtw/8rn7MBY=");
+    let keys = KeyRing::read(&aiven(ENCRYPTED).key_pairs.expect("they are set")).expect("a pair");
+    let wrapped = sealing::Wrapped { data_key: data_key.to_owned(), aad: aad.to_owned() };
+    let key = keys.unwrap_key(&wrapped).expect("it is for this pair");
+    assert_eq!(key.open(&mut sealed.expect("base64")), Ok(&b"offsets"[..]));
 }
 
 #[tokio::test]

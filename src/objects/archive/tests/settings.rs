@@ -19,7 +19,6 @@ fn usual_settings_are_taken_and_never_show_a_secret() {
     );
     assert!(settings.cache.disk > 1 << 60 && settings.cache.dir == Some("/cache".into()));
     assert!(!format!("{settings:?}").contains("hush"));
-    assert!(is_secret("storage.aws.session.token") && !is_secret("key.prefix"));
 }
 
 #[test]
