@@ -100,7 +100,7 @@ class Server(Process):
     def __init__(self, directory: str, **settings: Any) -> None:
         os.makedirs(directory)
         self.file = os.path.join(directory, "server.properties")
-        settings["log.dirs"] = os.path.join(directory, "data")
+        settings.setdefault("log.dirs", os.path.join(directory, "data"))
         with open(self.file, "w") as file:
             file.writelines(f"{key}={value}\n" for key, value in settings.items())
         format_ = [binary(), "storage", "format", "-t", self.CLUSTER_ID, "-c", self.file]

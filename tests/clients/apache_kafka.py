@@ -1,0 +1,68 @@
+"""Apache Kafka itself, for tests in which its nodes and Vltava's take each other's place.
+
+Maven fetches the jars of a release once, into the user's cache.
+"""
+
+import functools
+import hashlib
+import os
+import shutil
+import subprocess
+import tempfile
+from pathlib import Path
+
+RELEASE = os.environ.get("KAFKA_VERSION", "4.4.0")
+# The switches with which a JVM starts soonest and needs the least of a small machine.
+SWITCHES = ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xmx1g", "-Dorg.slf4j.simpleLogger.showDateTime=true"]
+SWITCHES += ["-Dorg.slf4j.simpleLogger.dateTimeFormat=HH:mm:ss.SSS"]
+
+
+def missing() -> str:
+    """The reason why Kafka cannot run here; empty if it can."""
+    lacking = [program for program in ("java", "mvn") if shutil.which(program) is None]
+    return f"Apache Kafka needs {' and '.join(lacking)}" if lacking else ""
+
+
+def dependency(artifact: str) -> str:
+    """The element of a POM for `group:name:version`, or `group:name:version:classifier`."""
+    parts = zip(("groupId", "artifactId", "version", "classifier"), artifact.split(":"))
+    return "<dependency>" + "".join(f"<{tag}>{value}</{tag}>" for tag, value in parts) + "</dependency>"
+
+
+@functools.cache
+def class_path(release: str = RELEASE, more: tuple[str, ...] = ()) -> str:
+    """The class path of a release's nodes, with `more` artifacts."""
+    artifacts = [f"org.apache.kafka:kafka_2.13:{release}", "org.slf4j:slf4j-simple:1.7.36", *more]
+    cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "vltava-tests"
+    jars = cache / f"kafka-{release}-{hashlib.sha256(' '.join(artifacts).encode()).hexdigest()[:8]}"
+    if not jars.is_dir():
+        cache.mkdir(parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(dir=cache) as work:
+            pom, fetched = Path(work, "pom.xml"), Path(work, "jars")
+            pom.write_text(
+                "<project><modelVersion>4.0.0</modelVersion><groupId>vltava</groupId><artifactId>kafka</artifactId>"
+                f"<version>1</version><dependencies>{''.join(map(dependency, artifacts))}</dependencies></project>"
+            )
+            copy = ["dependency:copy-dependencies", f"-DoutputDirectory={fetched}"]
+            subprocess.run(["mvn", "--quiet", "--batch-mode", "--file", str(pom), *copy], check=True)
+            if not jars.is_dir():
+                fetched.rename(jars)
+    return f"{jars}/*"
+
+
+def java(main: str, *arguments: str, release: str = RELEASE, more: tuple[str, ...] = ()) -> list[str]:
+    """The command that runs a class of Kafka. KAFKA_LOG_LEVEL=info makes it say more on standard error."""
+    level = f"-Dorg.slf4j.simpleLogger.defaultLogLevel={os.environ.get('KAFKA_LOG_LEVEL', 'warn')}"
+    return ["java", *SWITCHES, level, "-cp", class_path(release, more), main, *arguments]
+
+
+def server(file: str, release: str = RELEASE, more: tuple[str, ...] = ()) -> list[str]:
+    """The command that runs a node in the foreground."""
+    return java("kafka.Kafka", file, release=release, more=more)
+
+
+def format_storage(file: str, cluster_id: str, *options: str, release: str = RELEASE) -> None:
+    """Formats the directories of a node with Kafka's own tool."""
+    command = java("kafka.tools.StorageTool", "format", "-t", cluster_id, "-c", file, *options, release=release)
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
