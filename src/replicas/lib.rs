@@ -2,6 +2,7 @@
 
 use vltava_cluster::metadata;
 use vltava_network::{client, transport};
+use vltava_objects::archive;
 #[cfg(test)]
 use vltava_protocol::random;
 use vltava_protocol::{clock, error, java, types, wire};
@@ -10,8 +11,14 @@ use vltava_storage::log;
 #[cfg(test)]
 use vltava_testing as testing;
 
+// The copies of segments in remote storage, as the remote log metadata lists them.
+pub mod remote_log;
+
 // The replicas of this node: one actor writes each, and a manager creates and removes them.
 pub mod partition;
+
+// Reads records from their copies in remote storage.
+pub mod remote_read;
 
 // The replicas that follow other brokers: copies their leaders' records.
 pub mod replication;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use crate::tidy::{crates, modules};
 
-const PAGES: [&str; 16] = [
+const PAGES: [&str; 17] = [
     "README.md",
     "CONTRIBUTING.md",
     "ARCHITECTURE.md",
@@ -22,6 +22,7 @@ const PAGES: [&str; 16] = [
     "docs/queues.md",
     "docs/schemas.md",
     "docs/security.md",
+    "docs/tiered-storage.md",
 ];
 
 fn read(path: impl AsRef<Path>) -> String {

@@ -41,6 +41,7 @@ mod share_state;
 mod signals;
 #[cfg(test)]
 mod tests;
+mod tiering;
 pub mod tree;
 mod wiring;
 

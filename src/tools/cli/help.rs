@@ -60,7 +60,7 @@ pub const HELP: &[(&str, &[&str])] = &[
     ("reassign-partitions", &[include_str!("usage/reassign-partitions.txt")]),
     ("rebalance", &[include_str!("usage/rebalance.txt")]),
     ("replica-verification", &[include_str!("usage/replica-verification.txt")]),
-    ("restore", &[include_str!("usage/restore.txt")]),
+    ("restore", &[include_str!("usage/restore.txt"), include_str!("usage/restore-tiered.txt")]),
     ("roll", &[include_str!("usage/roll.txt")]),
     ("takeover", &[include_str!("usage/takeover.txt"), include_str!("usage/takeover-check.txt")]),
     ("schemas", &[include_str!("usage/schemas.txt")]),

@@ -28,9 +28,11 @@ mod failures;
 mod indexes;
 mod kafka;
 mod manager;
+mod mending;
 mod model;
 mod shortage;
 mod stable;
+mod tiered;
 mod transactions;
 
 pub(super) const NOW: Millis = 1_700_000_000_000;

@@ -15,7 +15,7 @@ use crate::cli::kafka::acls::describe_all;
 use crate::cli::kafka::groups::every_group;
 use crate::cli::options::Exception;
 use crate::cli::tool::{IncludeList, exception_class, terse};
-use crate::client::offsets::{EARLIEST, LATEST, committed, list_offsets};
+use crate::client::offsets::{EARLIEST, LATEST, committed, is_remote, list_offsets};
 use crate::client::{ClientError, Cluster};
 use crate::error::ErrorCode;
 use crate::types::{LeaderEpoch, Millis, OFFSETS_TOPIC, Offset, TopicPartition, is_internal_topic};
@@ -27,6 +27,8 @@ use crate::wire::records::{BatchBuilder, checksum};
 
 /// A file is finished when it has this size, in bytes.
 const FILE_BYTES: usize = 16 << 20;
+/// Its records are about topic ids that no other cluster has.
+const REMOTE_LOG_TOPIC: &str = "__remote_log_metadata";
 /// The size of a fetch, in bytes.
 const FETCH_BYTES: i32 = 8 << 20;
 /// The last version of Fetch that names topics.
@@ -82,7 +84,7 @@ async fn save_after(
     let mut saver = Saver { cluster, place, name, previous, progress };
     for topic in answer.topics {
         let name = topic.name.clone().unwrap_or_default();
-        if !is_internal_topic(&name) && topics.includes(&name)? {
+        if !is_internal_topic(&name) && name != REMOTE_LOG_TOPIC && topics.includes(&name)? {
             // Each wait for a leader takes a minute, and a lost broker may have led hundreds of topics.
             let is_hopeless = unread > 0 && !is_led(saver.cluster, &name).await?;
             let read = match is_hopeless {
@@ -387,6 +389,10 @@ async fn fetch_once(
     let records = found.records.unwrap_or_default();
     // A log may end in offsets without records, which no batch leads over.
     let is_gap = records.is_empty() && answer.throttle_time_ms == 0;
+    if is_gap && is_remote(&connection, at, from).await? {
+        // Remote storage has not answered yet, or a quota holds the records back.
+        return Err(ClientError::Api(ErrorCode::ReplicaNotAvailable.into()));
+    }
     let from = if is_gap { from.max(found.last_stable_offset) } else { from };
     let chunk = Chunk::new(at.clone(), from, records);
     Ok(chunk.without(found.aborted_transactions))
