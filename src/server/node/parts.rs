@@ -24,7 +24,7 @@ use super::tiering::{Opened, TieringParts};
 use super::{connections, io_threads, share_state, wiring};
 use crate::api::authorize;
 use crate::api::context::{Context, ListenerKind};
-use crate::api::schemas::Store;
+use crate::api::schemas;
 use crate::audit::Audit;
 use crate::audit::actor::{AuditSpec, AuditWriter};
 use crate::broker::assignments_actor::Assignments;
@@ -499,7 +499,7 @@ fn context(
             quotas: Quotas::new(wiring::quota_settings(config)),
             leader_quota: Default::default(),
             telemetry: wiring::telemetry(config),
-            schemas: Store::new(routes.brokers.clone()),
+            schemas: schemas::Store::new(routes.brokers.clone()),
             config: current,
             image,
             quorum,
