@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use crate::tidy::{crates, modules};
 
-const PAGES: [&str; 17] = [
+const PAGES: [&str; 18] = [
     "README.md",
     "CONTRIBUTING.md",
     "ARCHITECTURE.md",
@@ -22,6 +22,7 @@ const PAGES: [&str; 17] = [
     "docs/queues.md",
     "docs/schemas.md",
     "docs/security.md",
+    "docs/takeover.md",
     "docs/tiered-storage.md",
 ];
 
