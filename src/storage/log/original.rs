@@ -56,6 +56,7 @@ struct Indexing {
     /// The positions at which runs begin: among the plain batches, and in the file.
     runs: Vec<(u64, u64)>,
     is_encrypted: bool,
+    has_transactions: bool,
 }
 
 impl Indexing {
@@ -76,6 +77,7 @@ impl Indexing {
             self.since_entry = 0;
         }
         self.is_encrypted |= is_encrypted(&found.header);
+        self.has_transactions |= found.header.is_transactional();
         self.since_entry += len;
         self.size += len;
     }
@@ -108,6 +110,10 @@ impl Segment {
         let mut indexing = self.check_whole(&*file, (size, end), interval, replayed.as_mut())?;
         indexing.add_newest();
         indexing.runs.push((indexing.size, size));
+        if indexing.has_transactions {
+            // The file may be lost, and no reader of a copy can search its batches for markers.
+            self.suspect_no_file();
+        }
         epochs.truncate_from_end(end);
         let (place, runs) = (self.place().clone(), indexing.runs);
         Ok(Original {

@@ -163,6 +163,19 @@ fn an_original_has_the_files_of_its_segment_even_if_the_snapshot_is_lost() {
 }
 
 #[test]
+fn an_original_has_the_aborted_transactions_even_if_their_index_is_lost() {
+    let files = memory();
+    with_transactions(&files).close(NOW).unwrap();
+    let path = dir().join("00000000000000000000.txnindex");
+    let index = files.read(&path).unwrap();
+    files.remove(&path).unwrap();
+    let options = OpenOptions { clean_shutdown: true, now: NOW, ..OpenOptions::default() };
+    let log = open_with(&files, tiered(-1), &options);
+    let original = log.view().segments()[0].original(3, log.view().epochs(), 100).unwrap();
+    assert_eq!(original.transactions, index);
+}
+
+#[test]
 fn a_damaged_segment_is_no_original() {
     let files = memory();
     let log = filled(&files);
