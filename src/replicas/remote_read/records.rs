@@ -38,6 +38,19 @@ pub struct Records {
 struct Place {
     position: u64,
     header: BatchHeader,
+    /// The batch must not begin before this offset.
+    lowest: Offset,
+}
+
+impl Place {
+    /// The batch that follows `before` in a copy that begins at `start`.
+    fn behind(before: Option<Self>, start: Offset, position: u64, header: BatchHeader) -> Self {
+        Self {
+            position,
+            header,
+            lowest: before.map_or(start, |before| before.header.next_offset()),
+        }
+    }
 }
 
 /// The bytes that a read must check at least.
@@ -192,7 +205,8 @@ impl Remote {
             while let Some(header) = BatchHeader::parse(bytes.get(at..).unwrap_or_default())
                 .map_err(|error| piece.damaged(error))?
             {
-                let place = Place { position: position + at as u64, header };
+                let place =
+                    Place::behind(before, piece.offsets.start, position + at as u64, header);
                 let last = header.base_offset.saturating_add(header.last_offset_delta.into());
                 if !piece.offsets.contains(&last)
                     || header.size_in_bytes() > size_max
@@ -201,7 +215,7 @@ impl Remote {
                     return Err(piece.damaged(format!("the header at byte {}", place.position)));
                 }
                 if last >= from {
-                    return Ok(span(piece, before, (place.position, Some(header))));
+                    return Ok(span(piece.offsets.start, before, (place.position, Some(header))));
                 }
                 (before, at) = (Some(place), at + header.size_in_bytes());
             }
@@ -210,21 +224,21 @@ impl Remote {
             }
             position += at as u64;
         }
-        Ok(span(piece, before, (position, None)))
+        Ok(span(piece.offsets.start, before, (position, None)))
     }
 }
 
 /// The bytes to check for the wanted batch, or for the segment's end. Unless that batch continues the one before it,
 /// the one before is checked too: damage in its header could hide records.
-fn span(piece: &Piece, before: Option<Place>, wanted: (u64, Option<BatchHeader>)) -> Span {
+fn span(start: Offset, before: Option<Place>, wanted: (u64, Option<BatchHeader>)) -> Span {
     let (base, size) =
         (wanted.1.map(|one| one.base_offset), wanted.1.map(|one| one.size_in_bytes()));
     let (position, lowest) = match before {
         Some(before) if base == Some(before.header.next_offset()) => {
             (wanted.0, before.header.next_offset())
         }
-        Some(before) => (before.position, piece.offsets.start),
-        None => (wanted.0, piece.offsets.start),
+        Some(before) => (before.position, before.lowest),
+        None => (wanted.0, start),
     };
     Span { position, lowest, wanted: (wanted.0, size.unwrap_or(0)) }
 }
@@ -250,5 +264,33 @@ impl Records {
             true => self.bytes.clone(),
             false => self.bytes.slice(..fitting(&self.bytes, Offset::MAX, max_bytes, min_one)),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::records::BatchBuilder;
+
+    /// Whether a reader gets past batches of one record at these offsets, to the end of a copy from 0 to 9.
+    fn is_passed(bases: &[Offset]) -> bool {
+        let (mut bytes, mut before) = (Vec::new(), None);
+        for base in bases {
+            let mut batch = BatchBuilder::new().base_offset(*base);
+            batch.append(0, None, None);
+            let batch = batch.build();
+            let header = BatchHeader::parse(&batch).unwrap().unwrap();
+            before = Some(Place::behind(before, 0, bytes.len() as u64, header));
+            bytes.extend_from_slice(&batch);
+        }
+        let Span { position, lowest, .. } = span(0, before, (bytes.len() as u64, None));
+        let rest = &bytes[usize::try_from(position).unwrap()..];
+        check_batches(rest, lowest..10, true).len == rest.len()
+    }
+
+    #[test]
+    fn a_batch_with_a_lowered_offset_is_no_gap() {
+        assert!(is_passed(&[0, 1, 2, 3]), "a compaction has removed the rest");
+        assert!(!is_passed(&[6, 7, 8, 1]), "the record at 9 would be skipped");
     }
 }
