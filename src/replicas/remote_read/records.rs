@@ -179,23 +179,21 @@ impl Remote {
             let index = self.index(piece, IndexKind::Offset).await?;
             let entry = entry_before(&index, u32::try_from(from - base).unwrap_or(u32::MAX));
             if let Some(entry) = entry.filter(|entry| u64::from(entry.position) < piece.size) {
-                let indexed = base + Offset::from(entry.offset);
-                match self.walk(piece, (entry.position.into(), indexed), from).await {
-                    Err(Error::Corrupt(_)) => {}
-                    found => return found,
+                let front = self.bytes(piece, entry.position.into(), BatchHeader::SIZE).await?;
+                let indexed = base..=base.saturating_add(entry.offset.into());
+                // Damage behind a batch that fits is not in the index: a walk from the beginning would meet it too.
+                if let Ok(Some(header)) = BatchHeader::parse(&front)
+                    && indexed.contains(&header.last_offset())
+                {
+                    return self.walk(piece, entry.position.into(), from).await;
                 }
             }
         }
-        self.walk(piece, (0, Offset::MAX), from).await
+        self.walk(piece, 0, from).await
     }
 
-    /// Walks over the headers from `position` on. The batch there must not end behind the offset `indexed`.
-    async fn walk(
-        &self,
-        piece: &Piece,
-        (mut position, indexed): (u64, Offset),
-        from: Offset,
-    ) -> Result<Span, Error> {
+    /// Walks over the headers from `position` on.
+    async fn walk(&self, piece: &Piece, mut position: u64, from: Offset) -> Result<Span, Error> {
         let allowed = usize::try_from(self.replica.settings().config.max_message_bytes);
         let size_max = allowed.unwrap_or(0).max(BATCH_BYTES_MAX);
         let mut before: Option<Place> = None;
@@ -208,10 +206,7 @@ impl Remote {
                 let place =
                     Place::behind(before, piece.offsets.start, position + at as u64, header);
                 let last = header.base_offset.saturating_add(header.last_offset_delta.into());
-                if !piece.offsets.contains(&last)
-                    || header.size_in_bytes() > size_max
-                    || before.is_none() && last > indexed
-                {
+                if !piece.offsets.contains(&last) || header.size_in_bytes() > size_max {
                     return Err(piece.damaged(format!("the header at byte {}", place.position)));
                 }
                 if last >= from {
