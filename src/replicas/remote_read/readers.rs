@@ -249,7 +249,7 @@ impl Readers {
 
 impl Task {
     async fn run(
-        self,
+        mut self,
         admitted: Admitted,
         (remote, order): (Remote, Order),
         sender: watch::Sender<Outcome>,
@@ -260,11 +260,21 @@ impl Task {
             let is_wanted = asked_at.elapsed() < KEPT || sender.receiver_count() > 1;
             if is_wanted { Some(self.read(&remote, order).await) } else { None }
         });
-        if let Some(result) = read.await {
+        let outcome = read.await;
+        if let Some(result) = outcome {
+            self.reserve_for(result.as_ref().map_or(0, |records| records.bytes.len()));
             sender.send_replace(Some(result));
             // The end of the time frees the result too.
             let _ = timeout(KEPT, sender.closed()).await;
         }
+    }
+
+    /// Counts the result with its real size: a first batch may be far larger than the order.
+    fn reserve_for(&mut self, bytes: usize) {
+        let bytes = bytes.max(RESERVED_BYTES_MIN);
+        let mut state = self.readers.state.lock();
+        state.reserved_bytes = state.reserved_bytes - self.reserved_bytes + bytes;
+        self.reserved_bytes = bytes;
     }
 
     /// Reads, and counts the bytes for the metrics and the quota.
@@ -288,5 +298,25 @@ impl Task {
             Err(_) => counts.count(topic, RemoteEvent::FetchError, 1),
         }
         result
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::Uuid;
+
+    #[test]
+    fn a_result_counts_with_its_real_size_until_its_task_ends() {
+        let readers = Arc::new(Readers::default());
+        readers.state.lock().reserved_bytes = RESERVED_BYTES_MIN;
+        let id = TopicIdPartition { topic_id: Uuid::ONE, partition: 0 };
+        let key = Key { id, leader_epoch: 0, from: 0, read_committed: false };
+        let mut task =
+            Task { readers: readers.clone(), key, number: 1, reserved_bytes: RESERVED_BYTES_MIN };
+        task.reserve_for(1 << 20);
+        assert_eq!(readers.state.lock().reserved_bytes, 1 << 20);
+        drop(task);
+        assert_eq!(readers.state.lock().reserved_bytes, 0);
     }
 }

@@ -17,8 +17,6 @@ use crate::wire::records::{BatchHeader, split};
 const HEADERS_BYTES: usize = 16 << 10;
 /// Fewer bytes are checked on the caller's thread.
 const CHECKED_HERE_MAX: usize = 32 << 10;
-/// Fewer bytes are copied, so that they do not keep a whole chunk of the cache in memory.
-const COPIED_MAX: usize = 256 << 10;
 /// A header that claims a larger batch is damaged, unless the topic allows such batches.
 const BATCH_BYTES_MAX: usize = 128 << 20;
 /// So many bytes before the end of a copy, the download of the next one begins.
@@ -147,10 +145,8 @@ impl Remote {
             // Damage behind the first batch is for the next read.
             let sound = bytes.slice(skipped..checked.len);
             let len = fitting(&sound, up_to, max_bytes, true);
-            Ok(match len <= COPIED_MAX {
-                true => Bytes::copy_from_slice(&sound[..len]),
-                false => sound.slice(..len),
-            })
+            // A slice would keep a whole chunk of the cache in memory, which no limit counts.
+            Ok(Bytes::copy_from_slice(&sound[..len]))
         };
         if is_small { check() } else { aside(check).await }
     }
