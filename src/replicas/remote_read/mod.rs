@@ -15,8 +15,8 @@
 //! * No batch leaves this module unchecked (`log::copy`). Indexes only say where to look.
 //! * A copy is used only as far as its leader epochs are those of the log: after an unclean election it may have
 //!   records that the log has not.
-//! * `OFFSET_OUT_OF_RANGE` means that the records are gone. A store that is away, and metadata that is not read yet,
-//!   give errors after which clients try again at the same offset.
+//! * `OFFSET_OUT_OF_RANGE` means that the records are gone, with all before them. A store that is away, a missing copy,
+//!   and metadata that is not read yet give errors after which clients try again at the same offset.
 //! * Nothing waits on a thread that serves requests, and nothing asks the partition's actor but a repair.
 
 mod aborted;
@@ -99,8 +99,15 @@ impl Remote {
             None if !self.replica.leads() => Err(ErrorCode::NotLeaderOrFollower.into()),
             None if !is_known => Err(not_ready()),
             None => {
+                let first = copies.chain(self.view.log_start_offset(), &epochs).next();
+                // At a hole among the copies, a consumer that resets would skip all later records, or read the earlier
+                // ones again and again.
+                let code = match first.is_some_and(|(_, offsets)| offsets.start < offset) {
+                    true => ErrorCode::KafkaStorageError,
+                    false => ErrorCode::OffsetOutOfRange,
+                };
                 let text = format!("no copy in remote storage has the offset {offset}");
-                Err(ApiError::new(ErrorCode::OffsetOutOfRange, text).into())
+                Err(ApiError::new(code, text).into())
             }
         }
     }
