@@ -1,14 +1,16 @@
 //! Lists the aborted transactions among the batches of a copy, which `read_committed` consumers skip.
 //!
 //! A transaction is listed in the segment of its marker, which may be a later copy or a local segment. The search ends
-//! as in `log::txn_index`. Batches without transactions need no index at all.
+//! as in `log::txn_index`. Batches without transactions need no index at all. An index has no checksum, so the
+//! markers among the batches count for more than its entries.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Piece, Remote, aside, not_ready};
 use crate::archive::IndexKind;
 use crate::error::Error;
 use crate::log::copy::aborted_in_index;
+use crate::log::producers::marker;
 use crate::log::txn_index::AbortedTxn;
 use crate::types::Offset;
 use crate::wire::records::split;
@@ -42,6 +44,39 @@ impl Wanted {
     }
 }
 
+/// The entries of the indexes, put right by the markers in `batches`.
+fn corrected(listed: Vec<AbortedTxn>, batches: &[u8]) -> Vec<AbortedTxn> {
+    let mut all: BTreeMap<Offset, AbortedTxn> =
+        listed.into_iter().map(|entry| (entry.last_offset, entry)).collect();
+    let mut open: BTreeMap<i64, Offset> = BTreeMap::new();
+    for batch in split(batches).flatten().filter(|batch| batch.header().is_transactional()) {
+        let (producer_id, offset) = (batch.header().producer_id, batch.header().base_offset);
+        if !batch.header().is_control() {
+            open.entry(producer_id).or_insert(offset);
+            continue;
+        }
+        let Some(ends) = marker(&batch) else { continue };
+        let first = open.remove(&producer_id);
+        if !ends.aborted {
+            all.remove(&offset);
+        } else if let Some(first_offset) = first {
+            let covers = |known: &AbortedTxn| {
+                known.producer_id == producer_id && known.first_offset <= first_offset
+            };
+            if !all.get(&offset).is_some_and(covers) {
+                let found = AbortedTxn {
+                    producer_id,
+                    first_offset,
+                    last_offset: offset,
+                    last_stable_offset: 0,
+                };
+                all.insert(offset, found);
+            }
+        }
+    }
+    all.into_values().collect()
+}
+
 impl Remote {
     /// The aborted transactions with records in `batches`, which were read for the offset `from`.
     pub(super) async fn aborted(
@@ -50,6 +85,11 @@ impl Remote {
         from: Offset,
     ) -> Result<Vec<AbortedTxn>, Error> {
         let Some(wanted) = Wanted::of(batches) else { return Ok(Vec::new()) };
+        Ok(corrected(self.listed(wanted, from).await?, batches))
+    }
+
+    /// The same according to the indexes.
+    async fn listed(&self, wanted: Wanted, from: Offset) -> Result<Vec<AbortedTxn>, Error> {
         // All markers below this offset are known. The first batch may begin before the log does.
         let (mut aborted, mut next) = (Vec::new(), wanted.from.max(from));
         while !wanted.are_ended || next < wanted.to {
@@ -124,7 +164,7 @@ impl Remote {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::records::{BatchBuilder, BatchHeader};
+    use crate::wire::records::{BatchBuilder, BatchHeader, ControlType, EndTxnMarker, NO_SEQUENCE};
 
     /// Batches of one record from offset 10 on: the producer, and whether it is a marker.
     fn wanted(batches: &[(i64, bool)]) -> Option<Wanted> {
@@ -149,5 +189,29 @@ mod tests {
         assert_eq!(wanted(&[(-1, false), (1, false), (1, true), (-1, false)]), of(11, 13, true));
         assert_eq!(wanted(&[(1, false), (2, false), (1, true)]), of(10, 13, false));
         assert_eq!(wanted(&[(1, true), (1, false)]), of(10, 12, false));
+    }
+
+    #[test]
+    fn markers_put_a_damaged_index_right() {
+        let batch = |offset: Offset, ends: Option<ControlType>| {
+            let builder = BatchBuilder::new().base_offset(offset).producer(1, 0, NO_SEQUENCE);
+            let mut builder = builder.transactional(true).control(ends.is_some());
+            let value = EndTxnMarker { coordinator_epoch: 0 }.encode();
+            builder.append(0, Some(&ends.unwrap_or(ControlType::Abort).key()), Some(&value));
+            builder.build()
+        };
+        let (abort, commit) = (Some(ControlType::Abort), Some(ControlType::Commit));
+        let batches =
+            [batch(10, None), batch(11, abort), batch(12, None), batch(13, commit)].concat();
+        let entry = |producer_id, first_offset, last_offset| AbortedTxn {
+            producer_id,
+            first_offset,
+            last_offset,
+            last_stable_offset: 0,
+        };
+        assert_eq!(corrected(vec![entry(1, 4, 11)], &batches), [entry(1, 4, 11)]);
+        for listed in [vec![], vec![entry(3, 10, 11)], vec![entry(1, 10, 11), entry(1, 12, 13)]] {
+            assert_eq!(corrected(listed, &batches), [entry(1, 10, 11)]);
+        }
     }
 }
