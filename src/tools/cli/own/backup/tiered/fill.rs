@@ -168,7 +168,7 @@ impl Writer {
         self.next = part.offsets.start;
         let (mut position, mut least, mut is_first) = (0, key.start_offset, true);
         while self.next < part.offsets.end {
-            let bytes = match batches(archive, key, position).await {
+            let bytes = match batches(archive, key, position, least..end).await {
                 Ok(Some(bytes)) => bytes,
                 // A compaction before the topic was tiered may have removed its last records.
                 Ok(None) => {
@@ -182,11 +182,8 @@ impl Writer {
             let (mut taken, mut is_in_order) = (Vec::new(), true);
             for batch in split(&bytes).flatten() {
                 let (first, last) = (batch.header().base_offset, batch.header().last_offset());
-                // The checksum does not cover the offsets either.
-                is_in_order = least <= first
-                    && first <= last
-                    && last < end
-                    && !(first..last).contains(&(self.next - 1));
+                // A batch cannot be taken in part.
+                is_in_order = !(first..last).contains(&(self.next - 1));
                 if !is_in_order {
                     break;
                 }

@@ -1,12 +1,15 @@
 //! Reads the facts of a partition's copies from the store, and their batches.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 
 use super::plan::{Epochs, Facts, Plan};
 use crate::archive::{Archive, Error, IndexKind, SegmentKey};
 use crate::log::checkpoint;
+use crate::log::copy::check_batches;
 use crate::types::{Millis, Offset, TopicId, TopicPartition};
-use crate::wire::records::split;
+use crate::wire::records::{BatchHeader, split};
 
 /// The bytes of one read, unless a batch is larger.
 const READ_BYTES: usize = 1 << 20;
@@ -110,32 +113,31 @@ async fn last_offset(archive: &Archive, key: &SegmentKey) -> Result<Option<Offse
     let index = archive.index(key, IndexKind::Offset).await?.unwrap_or_default();
     let mut position = index.last_chunk().map_or(0, |last| u64::from(u32::from_be_bytes(*last)));
     let mut last = None;
-    while let Some(bytes) = batches(archive, key, position).await? {
+    while let Some(bytes) = batches(archive, key, position, key.start_offset..Offset::MAX).await? {
         last = split(&bytes).flatten().last().map(|batch| batch.header().last_offset());
         position += bytes.len() as u64;
     }
     Ok(last)
 }
 
-/// Some whole batches of a copy with sound checksums, from `position` on. None at its end.
+/// Some sound batches of a copy from `position` on, which must lie within `offsets`. None at its end.
 pub(super) async fn batches(
     archive: &Archive,
     key: &SegmentKey,
     position: u64,
+    offsets: Range<Offset>,
 ) -> Result<Option<Bytes>, Error> {
     let mut bytes = archive.read(key, position, READ_BYTES).await?;
     if bytes.is_empty() {
         return Ok(None);
     }
     let left = archive.size(key).await? - position;
-    if let Some(size) =
-        split(&bytes).next_size().filter(|size| *size > bytes.len() && *size as u64 <= left)
-    {
-        bytes = archive.read(key, position, size).await?;
+    // The next header confirms the offsets of a batch behind a gap.
+    let first = split(&bytes).next_size().filter(|size| *size as u64 <= left);
+    if let Some(size) = first.filter(|size| *size + BatchHeader::SIZE > bytes.len()) {
+        bytes = archive.read(key, position, size + BatchHeader::SIZE).await?;
     }
-    let sound =
-        split(&bytes).map_while(|batch| batch.ok().filter(|batch| batch.check_crc().is_ok()));
-    match sound.map(|batch| batch.bytes().len()).sum() {
+    match check_batches(&bytes, offsets, bytes.len() as u64 == left).len {
         0 => Err(Error::Damaged(format!("the batch at byte {position} is damaged"))),
         len => Ok(Some(bytes.slice(..len))),
     }

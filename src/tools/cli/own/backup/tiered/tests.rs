@@ -172,6 +172,19 @@ async fn a_damaged_copy_is_replaced_by_another_or_leaves_a_gap_with_a_name() {
     }
 }
 
+#[tokio::test]
+async fn a_batch_with_a_raised_offset_is_not_restored_there() {
+    let rig = Rig::new(&Settings::for_tests(500, false));
+    let key = rig.copy(0..40, &[(0, 0)], "a").await;
+    let mut bytes = Vec::from(rig.memory.object(&key).expect("it is there"));
+    // The offset 5 becomes 21.
+    bytes[5 * batch(1, 0, "a").len() + 7] ^= 16;
+    rig.memory.set_object(&key, Some(bytes.into()));
+    let (is_whole, lines) = rig.fill().await.expect("it is filled");
+    assert_eq!(rig.content(), (vec![5], expected(&[(0..5, "a")])));
+    assert!(!is_whole && lines.contains("5 to 39 are missing"), "{lines}");
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_store_that_is_away_leaves_the_partition_empty() {
     let rig = Rig::new(&Settings::for_tests(500, false));
