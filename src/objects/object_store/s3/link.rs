@@ -34,7 +34,7 @@ const HASHED_HERE_MAX: usize = 64 << 10;
 /// One for the region, one for the keys, one for the checksum.
 const ADAPTATIONS_MAX: usize = 3;
 /// The codes of errors that new keys may mend.
-const STALE_KEYS: [&str; 4] =
+pub(super) const STALE_KEYS: [&str; 4] =
     ["ExpiredToken", "TokenRefreshRequired", "InvalidToken", "InvalidAccessKeyId"];
 
 /// The checksum of a body, besides the one in the signature. A bucket with Object Lock takes no object without one.

@@ -24,7 +24,7 @@ use super::backend::{Attempt, Backend, Begun, Failure, Found, Page};
 pub use account::Variables;
 use answer::{has_code, is_missing, may_be_missing};
 pub(crate) use credentials::{Keys, Origin, Source};
-use link::{Call, Checksum, Link};
+use link::{Call, Checksum, Link, STALE_KEYS};
 
 /// The largest list, and the largest answer about deleted objects.
 const LIST_BYTES_MAX: usize = 8 << 20;
@@ -101,7 +101,7 @@ impl S3 {
         call.body = Some(((body + "</Delete>").into(), Checksum::Md5));
         call.answer_max = LIST_BYTES_MAX;
         let answer = self.link.send(call).await?;
-        if matches!(answer.status, 400 | 405 | 501) {
+        if matches!(answer.status, 400 | 405 | 501) && !has_code(&answer, &STALE_KEYS) {
             self.deletes_singly.store(true, Ordering::Relaxed);
             let error = Error::Unavailable(self.link.refusal(&answer));
             return Ok(keys.iter().map(|key| (key.clone(), error.clone())).collect());

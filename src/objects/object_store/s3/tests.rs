@@ -176,7 +176,8 @@ async fn a_deletion_goes_on_with_the_objects_that_are_left() {
     let singly = RefCell::new(Vec::new());
     let partly = "<DeleteResult><Error><Key>main/b</Key><Code>SlowDown</Code></Error>\
                   <Error><Key>main/c&amp;</Key><Code>AccessDenied</Code></Error></DeleteResult>";
-    for (many, left, single) in [((200, partly), 1, 1), ((501, ""), 0, 3)] {
+    let expired = (400, "<Code>ExpiredToken</Code>");
+    for (many, left, single) in [((200, partly), 1, 1), ((501, ""), 0, 3), (expired, 3, 0)] {
         let rule = |head: &Head, body: &str| {
             if head.method == "POST" {
                 assert!(
