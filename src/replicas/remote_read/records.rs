@@ -17,8 +17,6 @@ use crate::wire::records::{BatchHeader, split};
 const HEADERS_BYTES: usize = 16 << 10;
 /// Fewer bytes are checked on the caller's thread.
 const CHECKED_HERE_MAX: usize = 32 << 10;
-/// Fewer bytes are copied, so that they do not keep a whole chunk of the cache in memory.
-const COPIED_MAX: usize = 256 << 10;
 /// A header that claims a larger batch is damaged, unless the topic allows such batches.
 const BATCH_BYTES_MAX: usize = 128 << 20;
 /// So many bytes before the end of a copy, the download of the next one begins.
@@ -38,6 +36,19 @@ pub struct Records {
 struct Place {
     position: u64,
     header: BatchHeader,
+    /// The batch must not begin before this offset.
+    lowest: Offset,
+}
+
+impl Place {
+    /// The batch that follows `before` in a copy that begins at `start`.
+    fn behind(before: Option<Self>, start: Offset, position: u64, header: BatchHeader) -> Self {
+        Self {
+            position,
+            header,
+            lowest: before.map_or(start, |before| before.header.next_offset()),
+        }
+    }
 }
 
 /// The bytes that a read must check at least.
@@ -134,10 +145,8 @@ impl Remote {
             // Damage behind the first batch is for the next read.
             let sound = bytes.slice(skipped..checked.len);
             let len = fitting(&sound, up_to, max_bytes, true);
-            Ok(match len <= COPIED_MAX {
-                true => Bytes::copy_from_slice(&sound[..len]),
-                false => sound.slice(..len),
-            })
+            // A slice would keep a whole chunk of the cache in memory, which no limit counts.
+            Ok(Bytes::copy_from_slice(&sound[..len]))
         };
         if is_small { check() } else { aside(check).await }
     }
@@ -166,23 +175,21 @@ impl Remote {
             let index = self.index(piece, IndexKind::Offset).await?;
             let entry = entry_before(&index, u32::try_from(from - base).unwrap_or(u32::MAX));
             if let Some(entry) = entry.filter(|entry| u64::from(entry.position) < piece.size) {
-                let indexed = base + Offset::from(entry.offset);
-                match self.walk(piece, (entry.position.into(), indexed), from).await {
-                    Err(Error::Corrupt(_)) => {}
-                    found => return found,
+                let front = self.bytes(piece, entry.position.into(), BatchHeader::SIZE).await?;
+                let indexed = base..=base.saturating_add(entry.offset.into());
+                // Damage behind a batch that fits is not in the index: a walk from the beginning would meet it too.
+                if let Ok(Some(header)) = BatchHeader::parse(&front)
+                    && indexed.contains(&header.last_offset())
+                {
+                    return self.walk(piece, entry.position.into(), from).await;
                 }
             }
         }
-        self.walk(piece, (0, Offset::MAX), from).await
+        self.walk(piece, 0, from).await
     }
 
-    /// Walks over the headers from `position` on. The batch there must not end behind the offset `indexed`.
-    async fn walk(
-        &self,
-        piece: &Piece,
-        (mut position, indexed): (u64, Offset),
-        from: Offset,
-    ) -> Result<Span, Error> {
+    /// Walks over the headers from `position` on.
+    async fn walk(&self, piece: &Piece, mut position: u64, from: Offset) -> Result<Span, Error> {
         let allowed = usize::try_from(self.replica.settings().config.max_message_bytes);
         let size_max = allowed.unwrap_or(0).max(BATCH_BYTES_MAX);
         let mut before: Option<Place> = None;
@@ -192,16 +199,14 @@ impl Remote {
             while let Some(header) = BatchHeader::parse(bytes.get(at..).unwrap_or_default())
                 .map_err(|error| piece.damaged(error))?
             {
-                let place = Place { position: position + at as u64, header };
+                let place =
+                    Place::behind(before, piece.offsets.start, position + at as u64, header);
                 let last = header.base_offset.saturating_add(header.last_offset_delta.into());
-                if !piece.offsets.contains(&last)
-                    || header.size_in_bytes() > size_max
-                    || before.is_none() && last > indexed
-                {
+                if !piece.offsets.contains(&last) || header.size_in_bytes() > size_max {
                     return Err(piece.damaged(format!("the header at byte {}", place.position)));
                 }
                 if last >= from {
-                    return Ok(span(piece, before, (place.position, Some(header))));
+                    return Ok(span(piece.offsets.start, before, (place.position, Some(header))));
                 }
                 (before, at) = (Some(place), at + header.size_in_bytes());
             }
@@ -210,21 +215,21 @@ impl Remote {
             }
             position += at as u64;
         }
-        Ok(span(piece, before, (position, None)))
+        Ok(span(piece.offsets.start, before, (position, None)))
     }
 }
 
 /// The bytes to check for the wanted batch, or for the segment's end. Unless that batch continues the one before it,
 /// the one before is checked too: damage in its header could hide records.
-fn span(piece: &Piece, before: Option<Place>, wanted: (u64, Option<BatchHeader>)) -> Span {
+fn span(start: Offset, before: Option<Place>, wanted: (u64, Option<BatchHeader>)) -> Span {
     let (base, size) =
         (wanted.1.map(|one| one.base_offset), wanted.1.map(|one| one.size_in_bytes()));
     let (position, lowest) = match before {
         Some(before) if base == Some(before.header.next_offset()) => {
             (wanted.0, before.header.next_offset())
         }
-        Some(before) => (before.position, piece.offsets.start),
-        None => (wanted.0, piece.offsets.start),
+        Some(before) => (before.position, before.lowest),
+        None => (wanted.0, start),
     };
     Span { position, lowest, wanted: (wanted.0, size.unwrap_or(0)) }
 }
@@ -250,5 +255,33 @@ impl Records {
             true => self.bytes.clone(),
             false => self.bytes.slice(..fitting(&self.bytes, Offset::MAX, max_bytes, min_one)),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::records::BatchBuilder;
+
+    /// Whether a reader gets past batches of one record at these offsets, to the end of a copy from 0 to 9.
+    fn is_passed(bases: &[Offset]) -> bool {
+        let (mut bytes, mut before) = (Vec::new(), None);
+        for base in bases {
+            let mut batch = BatchBuilder::new().base_offset(*base);
+            batch.append(0, None, None);
+            let batch = batch.build();
+            let header = BatchHeader::parse(&batch).unwrap().unwrap();
+            before = Some(Place::behind(before, 0, bytes.len() as u64, header));
+            bytes.extend_from_slice(&batch);
+        }
+        let Span { position, lowest, .. } = span(0, before, (bytes.len() as u64, None));
+        let rest = &bytes[usize::try_from(position).unwrap()..];
+        check_batches(rest, lowest..10, true).len == rest.len()
+    }
+
+    #[test]
+    fn a_batch_with_a_lowered_offset_is_no_gap() {
+        assert!(is_passed(&[0, 1, 2, 3]), "a compaction has removed the rest");
+        assert!(!is_passed(&[6, 7, 8, 1]), "the record at 9 would be skipped");
     }
 }
