@@ -150,7 +150,7 @@ impl Service {
         let is_browser =
             head.header("User-Agent").is_some_and(|agent| agent.starts_with("Mozilla/"));
         // A foreign name has neither this certificate nor the browser's password for this listener.
-        let is_exposed = self.spec.tls.is_none() && head.header("Authorization").is_none();
+        let is_exposed = self.spec.tls.is_none() && !logs_in(head, self.logins.is_some());
         if is_foreign || is_browser && is_exposed && !head.has_own_host(names) {
             let name = head.origin().filter(|_| is_foreign).unwrap_or(head.host());
             let why = format!(
@@ -203,6 +203,12 @@ impl Service {
     }
 }
 
+/// Whether the request is served only if its login is right. Without users nobody checks the header, and a page may
+/// make one up.
+fn logs_in(head: &Head, has_users: bool) -> bool {
+    has_users && head.header("Authorization").is_some()
+}
+
 /// Room for so many bytes; a small number needs none. The largest one has the room alone.
 async fn room(
     all: &Arc<Semaphore>,
@@ -235,5 +241,17 @@ fn reply(head: &Head, answer: Answer, room: Option<OwnedSemaphorePermit>) -> Rep
         body: Body::whole(answer.body).holding(room),
         deadline: Instant::now() + BODY_MAX,
         patience: Duration::ZERO,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_header_that_nobody_checks_is_no_login() {
+        let bare = || Head::new("GET", "/subjects");
+        let head = bare().with(&[("Authorization", "x")]);
+        assert!(logs_in(&head, true) && !logs_in(&head, false) && !logs_in(&bare(), true));
     }
 }
