@@ -6,6 +6,7 @@
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::net::IpAddr;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
 use base64::Engine as _;
@@ -67,12 +68,33 @@ pub fn users_listener(config: &Config) -> Result<Option<&Listener>, String> {
     }
 }
 
+/// Lets each address have one check at a time. A flood of wrong passwords then waits behind itself, and others pass.
+#[derive(Default)]
+struct Turns(RefCell<HashMap<IpAddr, Weak<Semaphore>>>);
+
+impl Turns {
+    fn of(&self, peer: IpAddr) -> Rc<Semaphore> {
+        let mut all = self.0.borrow_mut();
+        if let Some(turn) = all.get(&peer).and_then(Weak::upgrade) {
+            return turn;
+        }
+        // There are fewer connections than this, so most entries are unused.
+        if all.len() >= KEPT_MAX {
+            all.retain(|_, turn| turn.strong_count() > 0);
+        }
+        let turn = Rc::new(Semaphore::new(1));
+        all.insert(peer, Rc::downgrade(&turn));
+        turn
+    }
+}
+
 /// The logins of one life of the listener.
 pub(super) struct Logins {
     users: Users,
     /// The principals with the ends of their logins, by the salted hash of the header.
     kept: RefCell<HashMap<Vec<u8>, (Principal, Millis)>>,
     salt: Uuid,
+    turns: Turns,
     checks: Semaphore,
 }
 
@@ -82,6 +104,7 @@ impl Logins {
             users,
             kept: RefCell::default(),
             salt: Uuid::random(),
+            turns: Turns::default(),
             checks: Semaphore::new(CHECKS_MAX),
         }
     }
@@ -103,6 +126,8 @@ impl Logins {
         if let Some(principal) = find() {
             return Some(principal);
         }
+        let of_peer = self.turns.of(peer);
+        let turn = of_peer.acquire().await.ok()?;
         let place = self.checks.acquire().await.ok()?;
         // A client may open many connections at once.
         if let Some(principal) = find() {
@@ -110,7 +135,7 @@ impl Logins {
         }
         let security = (self.users)()?;
         let checked = check(context, &security, header).await;
-        drop(place);
+        drop((place, turn));
         record(context, peer, &checked);
         let Ok(identity) = checked else {
             tokio::time::sleep(security.logins.as_ref()?.failure_delay).await;
@@ -213,4 +238,21 @@ fn record(context: &Context, peer: IpAddr, checked: &Result<Identity, String>) {
         reason: checked.as_ref().err().cloned().unwrap_or_default(),
         ..Event::default()
     });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_waits_only_behind_itself() {
+        let (turns, address) = (Turns::default(), |number: u32| IpAddr::from(number.to_be_bytes()));
+        let first = turns.of(address(0));
+        let _held = first.try_acquire().unwrap();
+        for number in 1..30_000 {
+            assert_eq!(turns.of(address(number)).available_permits(), 1);
+        }
+        assert_eq!(turns.of(address(0)).available_permits(), 0);
+        assert!(turns.0.borrow().len() <= KEPT_MAX);
+    }
 }
