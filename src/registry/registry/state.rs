@@ -1,9 +1,10 @@
 //! All that the records of the topic say. A clone is cheap, and later records do not change it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::content::{Hash, LATEST, Version};
 use super::fault::Fault;
@@ -222,7 +223,25 @@ impl State {
     /// Tombstones for the records that another registry has deleted with other bytes in their keys.
     pub fn repairs(&self) -> Vec<Record> {
         let keys = self.leftovers.iter().take(REPAIRS_MAX);
-        keys.flat_map(|key| self.records_for(key, None)).collect()
+        let (mut contexts, mut tombstones) = (BTreeSet::new(), Vec::new());
+        for key in keys {
+            let records = self.records_for(key, None);
+            if let Key::Schema(subject, _) = key
+                && !records.is_empty()
+            {
+                contexts.insert(names::context_of(subject));
+            }
+            tombstones.extend(records);
+        }
+        let ids = contexts.into_iter().flat_map(|context| self.records_for_highest_id(context));
+        ids.chain(tombstones).collect()
+    }
+
+    /// The record by which the highest id of a context outlives the record of its schema. It goes before each
+    /// tombstone of a schema: the record of a higher id may be gone already.
+    pub(super) fn records_for_highest_id(&self, context: &str) -> Vec<Record> {
+        let value = json!({"id": self.highest_id(context)});
+        self.records_for(&Key::HighestId(context.to_owned()), Some(value))
     }
 
     /// The number of subjects, with those that are deleted softly.

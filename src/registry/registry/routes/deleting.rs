@@ -109,9 +109,7 @@ pub(super) fn check_unreferenced(
 
 /// Deletes versions for good.
 pub(super) fn erase(call: &mut Call<'_>, gone: &[&Arc<Version>]) {
-    let state = call.state;
-    let highest = gone.iter().filter(|one| one.id == state.highest_id(one.context()));
-    for context in highest.map(|version| version.context()).collect::<BTreeSet<_>>() {
+    for context in gone.iter().map(|version| version.context()).collect::<BTreeSet<_>>() {
         keep_highest_id(call, context);
     }
     for version in gone {
@@ -121,8 +119,7 @@ pub(super) fn erase(call: &mut Call<'_>, gone: &[&Arc<Version>]) {
 
 /// Records the highest id of a context, so that it outlives the record of its schema.
 pub(super) fn keep_highest_id(call: &mut Call<'_>, context: &str) {
-    let value = json!({"id": call.state.highest_id(context)});
-    call.write(&Key::HighestId(context.to_owned()), Some(value));
+    call.records.extend(call.state.records_for_highest_id(context));
 }
 
 fn erase_settings(call: &mut Call<'_>, subject: &str) {

@@ -78,6 +78,18 @@ fn deletions_of_another_registry_are_made_to_last() {
 }
 
 #[test]
+fn an_id_stays_taken_when_another_registry_has_deleted_a_higher_one() {
+    let mut registry = Registry::default();
+    registry.register("a", &record("A", &[]));
+    registry.register("b", &record("B", &[]));
+    registry.foreign(r#"{"keytype":"SCHEMA","subject":"b","version":1,"magic":1}"#, "");
+    registry.ask("DELETE /subjects/a");
+    registry.ask("DELETE /subjects/a?permanent=true");
+    registry.compact_and_restart();
+    assert_eq!(registry.register("c", &record("C", &[]))["id"], 3);
+}
+
+#[test]
 fn the_records_are_those_of_confluents_registry() {
     let mut registry = Registry::default();
     registry.register(":.x:a", &json!({"schema": "{\"type\": \"int\"}"}));
