@@ -15,6 +15,9 @@ use crate::registry::settings::{Mode, Settings};
 use crate::registry::{json, names};
 use crate::schema::Strictness;
 
+/// The highest id to which an import may raise the count of a context. New schemas need the ids above it.
+const IMPORTED_ID_MAX: i32 = 2_000_000_000;
+
 /// The body of these requests.
 struct Sent {
     content: Content,
@@ -244,6 +247,12 @@ fn check_compatible(
 fn choose_id(call: &Call<'_>, subject: &str, sent: &Sent, draft: &Draft) -> Result<i32, Fault> {
     let (state, context) = (call.state, names::context_of(subject));
     if let Some(id) = sent.id {
+        // The owner of one subject could otherwise use up the ids of all, for good.
+        if id > IMPORTED_ID_MAX.max(state.highest_id(context)) {
+            return Err(Fault::not_permitted(format!(
+                "The id {id} would leave too few for new schemas: an import has at most {IMPORTED_ID_MAX}"
+            )));
+        }
         let holder = state.with_id(id).iter().find(|version| version.context() == context);
         return match holder.is_none_or(|holder| draft.find(state, &[holder]).is_some()) {
             true => Ok(id),

@@ -85,3 +85,13 @@ fn broken_requests_are_refused_and_a_byte_order_mark_is_read() {
     assert_refused(&registry.ask("GET /subjects/%ff/versions"), 400, "escape");
     assert_refused(&registry.ask("GET /subjects/s/versions/0"), 42202, "latest");
 }
+
+#[test]
+fn an_import_leaves_ids_for_other_subjects() {
+    let mut registry = Registry::default();
+    registry.with("PUT /mode/s", &json!({"mode": "IMPORT"}));
+    let import = |id: i32| and(record("A", &[]), "id", json!(id));
+    assert_refused(&registry.register("s", &import(i32::MAX)), 42205, "too few");
+    assert_eq!(registry.register("s", &import(2_000_000_000))["id"], 2_000_000_000);
+    assert_eq!(registry.register("t", &record("B", &[]))["id"], 2_000_000_001);
+}
