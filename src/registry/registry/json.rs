@@ -90,3 +90,17 @@ pub(super) fn put(object: &mut Object, name: &str, value: Value) {
         object.insert(name.to_owned(), value);
     }
 }
+
+/// About the bytes that the content of an object takes in memory. Many small parts take far more than their text.
+pub(super) fn weight(object: &Object) -> usize {
+    256 + object.iter().map(|(name, value)| name.len() + weight_of(value)).sum::<usize>()
+}
+
+fn weight_of(value: &Value) -> usize {
+    96 + match value {
+        Value::String(text) => text.len(),
+        Value::Array(values) => 256 + values.iter().map(weight_of).sum::<usize>(),
+        Value::Object(object) => weight(object),
+        _ => 0,
+    }
+}

@@ -36,6 +36,9 @@ pub struct State {
     leftovers: OrdSet<Key>,
     /// The highest `seq` in the keys of Redpanda.
     sequence: Option<i64>,
+    /// About the bytes in memory for each key that can be deleted, and their sum.
+    weights: OrdMap<Key, usize>,
+    bytes: usize,
 }
 
 fn place(list: &[Arc<Version>], version: &Version) -> Result<usize, usize> {
@@ -96,7 +99,14 @@ impl State {
             return Ok(());
         }
         self.sequence = self.sequence.max(sequence);
-        self.set(&key, json::parse(value)?, timestamp)?;
+        let value = json::parse(value)?;
+        // A name is in several maps.
+        let weight = json::weight(&value) + 4 * raw.len();
+        self.set(&key, value, timestamp)?;
+        if matches!(key, Key::Schema(..) | Key::Config(_) | Key::Mode(_) | Key::Context(_)) {
+            self.bytes += weight;
+            self.bytes -= self.weights.insert(key.clone(), weight).unwrap_or(0);
+        }
         self.note_spelling(key, raw);
         Ok(())
     }
@@ -151,6 +161,7 @@ impl State {
             Key::Context(context) => drop(self.contexts.remove(context)),
             _ => return,
         }
+        self.bytes -= self.weights.remove(key).unwrap_or(0);
         let Some(spellings) = self.spellings.get_mut(key) else { return };
         spellings.retain(|known| **known != *raw);
         if spellings.is_empty() {
@@ -247,6 +258,11 @@ impl State {
     /// The number of subjects, with those that are deleted softly.
     pub fn subject_count(&self) -> usize {
         self.subjects.len()
+    }
+
+    /// About the bytes that it takes in memory.
+    pub(super) const fn bytes(&self) -> usize {
+        self.bytes
     }
 
     /// The number of different schemas.

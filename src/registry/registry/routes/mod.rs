@@ -48,6 +48,8 @@ pub struct Setup<'a> {
     pub cluster_id: &'a str,
     /// The level of compatibility where nobody has set one.
     pub level: &'a str,
+    /// The memory of a state from which on nothing more is stored. Every broker keeps all of it.
+    pub bytes_max: usize,
 }
 
 /// The result of a request.
@@ -72,6 +74,7 @@ pub fn answer(state: &State, setup: Setup<'_>, rights: &dyn Rights, request: &Re
         let (records, registered, deleted) = Default::default();
         let mut call = Call { state, setup, rights, request, target, records, registered, deleted };
         let answer = route(&mut call)?;
+        call.check_room()?;
         let Call { records, registered, deleted, .. } = call;
         Ok(Outcome { answer, records, is_miss: false, registered, deleted })
     });
@@ -205,6 +208,19 @@ impl Call<'_> {
             true => Err(Fault::not_permitted(format!("{} is in read-only mode", named(owner)))),
             false => Ok(()),
         }
+    }
+
+    /// Refuses the records of the request if the registry is full. Deletions pass, since they make room.
+    fn check_room(&self) -> Result<(), Fault> {
+        let bytes_max = self.setup.bytes_max;
+        let adds =
+            self.request.method != "DELETE" && self.records.iter().any(|it| it.value.is_some());
+        if adds && self.state.bytes() >= bytes_max {
+            return Err(Fault::not_permitted(format!(
+                "The registry is full: it keeps at most {bytes_max} bytes. Delete schemas with permanent=true"
+            )));
+        }
+        Ok(())
     }
 
     fn body(&self) -> Result<Object, Fault> {

@@ -95,3 +95,15 @@ fn an_import_leaves_ids_for_other_subjects() {
     assert_eq!(registry.register("s", &import(2_000_000_000))["id"], 2_000_000_000);
     assert_eq!(registry.register("t", &record("B", &[]))["id"], 2_000_000_001);
 }
+
+#[test]
+fn a_full_registry_answers_known_schemas_and_lets_deletions_make_room() {
+    let mut registry = Registry { bytes_max: Some(1), ..Registry::default() };
+    assert_eq!(registry.register("a", &record("A", &[]))["id"], 1);
+    assert_refused(&registry.register("b", &record("B", &[])), 42205, "is full");
+    assert_refused(&registry.with("PUT /config/b", &json!({"normalize": true})), 42205, "is full");
+    assert_eq!(registry.register("a", &record("A", &[]))["id"], 1);
+    assert_eq!(registry.ask("DELETE /subjects/a/versions/1"), 1);
+    assert_eq!(registry.ask("DELETE /subjects/a?permanent=true"), json!([1]));
+    assert_eq!(registry.register("b", &record("B", &[]))["id"], 2);
+}

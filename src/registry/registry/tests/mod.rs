@@ -31,6 +31,7 @@ struct Registry {
     state: State,
     /// The prefix of the subjects that the sender owns.
     owns: &'static str,
+    bytes_max: Option<usize>,
 }
 
 impl Registry {
@@ -45,7 +46,8 @@ impl Registry {
     }
 
     fn send(&mut self, request: &Request) -> Value {
-        let setup = Setup { cluster_id: "c", level: "BACKWARD" };
+        let bytes_max = self.bytes_max.unwrap_or(usize::MAX);
+        let setup = Setup { cluster_id: "c", level: "BACKWARD", bytes_max };
         let outcome = answer(&self.state, setup, &Owns(self.owns), request);
         assert!(outcome.records.is_empty() || request.is_change(), "{request:?}");
         outcome.records.into_iter().for_each(|record| self.append(record));

@@ -46,6 +46,8 @@ use rights::Acls;
 
 /// How many threads may parse and compare schemas for reads.
 pub const WORKERS_MAX: usize = 2;
+/// The memory of the state from which on changes that add to it are refused.
+const STATE_BYTES_MAX: usize = 512 << 20;
 /// How many changes may wait for the actor, and how many more it works on.
 const JOBS_MAX: usize = 256;
 /// How long a request waits for this broker to catch up with the topic.
@@ -184,7 +186,7 @@ impl Asked {
     fn decide(&self, context: &Context, state: &State) -> Outcome {
         let config = context.config.load_full();
         let level = config.schema_registry_compatibility_level();
-        let setup = Setup { cluster_id: &context.cluster_id, level };
+        let setup = Setup { cluster_id: &context.cluster_id, level, bytes_max: STATE_BYTES_MAX };
         registry::answer(state, setup, &Acls::new(context, self), &self.request)
     }
 }
