@@ -12,7 +12,8 @@
 //!
 //! # Invariants
 //!
-//! - The state has only committed records. Nothing is answered from it before it has reached the end of the topic once.
+//! - The state has only committed records. Nothing is answered from it before it has reached the end of the topic, also
+//!   when the topic is read anew.
 //! - Only the leader of the topic writes, in its leader epoch, one change at a time, by a state that has all its log.
 //! - The broker that has answered a change shows it. Every broker catches up before it says that something is missing.
 //! - Schemas are parsed on the blocking pool, by at most [`WORKERS_MAX`] threads besides the writer.
@@ -28,7 +29,7 @@ mod writer;
 
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::sync::{Mutex, Notify, Semaphore, mpsc, oneshot, watch};
@@ -71,6 +72,8 @@ struct Loaded {
     topic: Option<TopicId>,
     next: Offset,
     state: State,
+    /// Whether this reading of the topic has reached its end once. All states of one reading share it.
+    is_whole: Arc<AtomicBool>,
 }
 
 /// The counts for the metrics.
@@ -122,9 +125,19 @@ impl Store {
         self.loaded.borrow().clone()
     }
 
-    /// Whether the state has reached the end of the topic once.
+    /// The state, if it has reached the end of the topic once.
+    fn whole(&self) -> Option<Arc<Loaded>> {
+        Some(self.loaded()).filter(|loaded| loaded.is_whole.load(Ordering::Acquire))
+    }
+
     fn is_ready(&self) -> bool {
-        *self.fulfilled.borrow() > 0
+        self.whole().is_some()
+    }
+
+    /// Forgets the state, to read `topic` from `next` on.
+    fn reset(&self, topic: Option<TopicId>, next: Offset) {
+        self.loaded.send_replace(Arc::new(Loaded { topic, next, ..Loaded::default() }));
+        self.wish();
     }
 
     /// Asks the actor to catch up. Returns the number of the wish.
@@ -139,16 +152,31 @@ impl Store {
 
     /// Waits until the state has all that is committed now. False if that takes too long.
     async fn catch_up(&self) -> bool {
-        let (wish, mut fulfilled) = (self.wish(), self.fulfilled.subscribe());
-        timeout(CATCH_UP_MAX, fulfilled.wait_for(|last| *last >= wish)).await.is_ok()
+        self.latest().await.is_some()
     }
 
-    /// Waits until the state has the records of `topic` before `end`.
-    async fn reach(&self, topic: Option<TopicId>, end: Offset) {
+    /// A state with all that is committed now. None if that takes too long.
+    async fn latest(&self) -> Option<Arc<Loaded>> {
+        let waiting = async {
+            loop {
+                let (wish, mut fulfilled) = (self.wish(), self.fulfilled.subscribe());
+                // It cannot fail: the sender is a part of this store.
+                let _ = fulfilled.wait_for(|last| *last >= wish).await;
+                // It may have been reset since.
+                if let Some(loaded) = self.whole() {
+                    return loaded;
+                }
+            }
+        };
+        timeout(CATCH_UP_MAX, waiting).await.ok()
+    }
+
+    /// Waits until the state has the records of `topic` before `end`, and returns that state.
+    async fn reach(&self, topic: Option<TopicId>, end: Offset) -> Arc<Loaded> {
         self.appended.notify_one();
         let mut loaded = self.loaded.subscribe();
-        // It cannot fail: the sender is a part of this store.
-        let _ = loaded.wait_for(|loaded| loaded.topic == topic && loaded.next >= end).await;
+        let found = loaded.wait_for(|loaded| loaded.topic == topic && loaded.next >= end).await;
+        found.expect("the sender is a part of this store").clone()
     }
 
     /// Runs `work` on the blocking pool when a worker is free. None if it has panicked.
@@ -250,19 +278,17 @@ impl Registry {
 
     async fn read(&self, call: &Arc<Asked>) -> Result<Answer, Answer> {
         let store = &self.0.schemas;
-        if !store.is_ready() && !store.catch_up().await {
-            return Err(behind());
-        }
-        let before = store.loaded();
+        let before = match store.whole() {
+            Some(loaded) => loaded,
+            None => store.latest().await.ok_or_else(behind)?,
+        };
         let outcome = self.decide(call, before.clone()).await?;
         if !outcome.is_miss {
             return Ok(outcome.answer);
         }
         // Clients take "not found" for final.
-        if !store.catch_up().await {
-            return Err(behind());
-        }
-        match store.loaded() {
+        let latest = store.latest().await.ok_or_else(behind)?;
+        match latest {
             now if Arc::ptr_eq(&now, &before) => Ok(outcome.answer),
             now => Ok(self.decide(call, now).await?.answer),
         }
@@ -273,8 +299,8 @@ impl Registry {
         // Each producer registers its schema when it starts. That needs no writer, and works without a leader.
         if call.request.method == "POST" {
             let is_current = store.catch_up().await;
-            if store.is_ready() {
-                let Outcome { answer, records, .. } = self.decide(&call, store.loaded()).await?;
+            if let Some(loaded) = store.whole() {
+                let Outcome { answer, records, .. } = self.decide(&call, loaded).await?;
                 if records.is_empty() && (is_current || answer.status == 200) {
                     return Ok(answer);
                 }
@@ -331,5 +357,20 @@ impl Registry {
             Family::counter(name, help, count.load(Ordering::Relaxed) as f64)
         });
         gauges.into_iter().chain(counters).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn nothing_is_answered_from_a_state_that_is_read_anew() {
+        let store = Store::new(Route::default());
+        store.loaded().is_whole.store(true, Ordering::Release);
+        store.fulfilled.send_replace(store.wish());
+        assert!(store.is_ready());
+        store.reset(None, 0);
+        assert!(!store.is_ready() && !store.catch_up().await);
     }
 }

@@ -46,7 +46,7 @@ pub(super) async fn follow(context: &Arc<Context>) {
     loop {
         let place = Place::of(context);
         let Some(known) = place else {
-            context.schemas.loaded.send_replace(Arc::default());
+            context.schemas.reset(None, 0);
             Place::changed(context, None).await;
             continue;
         };
@@ -82,11 +82,10 @@ async fn step(context: &Arc<Context>, pool: &Pool, place: Place) -> Result<(), A
             applied.map_err(|error| ApiError::new(error.code(), error.to_string()))?
         }
         // It is a new topic, or the state has records that the topic has no more.
-        Err(error) if error.code == ErrorCode::OffsetOutOfRange => Loaded {
-            topic,
-            next: offset(context, pool, place, EARLIEST).await?,
-            ..Loaded::default()
-        },
+        Err(error) if error.code == ErrorCode::OffsetOutOfRange => {
+            store.reset(topic, offset(context, pool, place, EARLIEST).await?);
+            return Ok(());
+        }
         Err(error) => return Err(error),
     };
     store.loaded.send_replace(Arc::new(loaded));
@@ -234,8 +233,9 @@ pub(super) async fn fulfil_wishes(context: &Context) {
             continue;
         };
         pause = PAUSES[0];
-        if timeout(REACH_MAX, store.reach(place.map(|place| place.id.topic_id), end)).await.is_ok()
-        {
+        let reaching = store.reach(place.map(|place| place.id.topic_id), end);
+        if let Ok(loaded) = timeout(REACH_MAX, reaching).await {
+            loaded.is_whole.store(true, Ordering::Release);
             store.fulfilled.send_replace(wish);
         }
         if place.is_some_and(|place| place.leader != context.node_id) {

@@ -31,7 +31,7 @@ pub(in crate::api) fn check(
     (wanted, is_latest): ([Option<NameStrategy>; 2], bool),
     lack: &mut Option<Lack>,
 ) -> Result<Validated, Rejected> {
-    if !store.is_ready() {
+    let Some(loaded) = store.whole() else {
         *lack = Some(Lack::Latest);
         let code = ErrorCode::RequestTimedOut;
         return Err(Rejected {
@@ -40,8 +40,7 @@ pub(in crate::api) fn check(
             record_errors: Vec::new(),
             fault: None,
         });
-    }
-    let loaded = store.loaded();
+    };
     let validator = |is_key, wanted: Option<NameStrategy>| {
         let strategy = match wanted? {
             NameStrategy::Topic => Strategy::Topic,
@@ -90,7 +89,7 @@ fn check_side(
     validator.check(header.and_then(|header| header.value), data)
 }
 
-/// Gets what the checks of one request lack. It catches up at most once.
+/// Gets what the checks of one request lack. It catches up once, and again only after a reset of the state.
 #[derive(Default)]
 pub(in crate::api) struct Supplier {
     /// The outcome of the attempt to catch up.
@@ -113,13 +112,14 @@ impl Supplier {
         let is_supplied = match lack {
             None => true,
             Some(Lack::Latest) => {
-                if self.caught_up.is_none() {
+                if self.caught_up.is_none() || self.has_caught_up() && !store.is_ready() {
                     self.caught_up = Some(store.catch_up().await);
                 }
                 self.has_caught_up()
             }
             Some(Lack::Parsed(unparsed)) => {
-                let loaded = store.loaded();
+                // A part of the topic may lack references, and the failure would be kept.
+                let loaded = store.whole().ok_or(ErrorCode::RequestTimedOut)?;
                 let parse =
                     move || unparsed.iter().for_each(|schemas| schemas.parse(&loaded.state));
                 store.work(parse).await.is_some()

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use tokio::sync::oneshot;
 
 use super::topic::Place;
-use super::{Asked, broken};
+use super::{Asked, Loaded, broken};
 use crate::api::context::Context;
 use crate::blocking::spawn_blocking;
 use crate::error::{ApiError, ErrorCode};
@@ -76,9 +76,8 @@ impl Writer {
         place: Place,
         call: &Arc<Asked>,
     ) -> Written {
-        let replica = self.prepare(context, place).await?;
-        let (store, loaded) = (&context.schemas, context.schemas.loaded());
-        let end = loaded.next;
+        let (replica, loaded) = self.prepare(context, place).await?;
+        let (store, end) = (&context.schemas, loaded.next);
         let (asked, node) = (call.clone(), context.clone());
         let Ok(outcome) = spawn_blocking(move || asked.decide(&node, &loaded.state)).await else {
             return Ok((broken(), end));
@@ -106,12 +105,13 @@ impl Writer {
         Ok((outcome.answer, end))
     }
 
-    /// Makes sure that the state has the whole log, and that nothing deleted can come back.
+    /// Makes sure that the state has the whole log, and that nothing deleted can come back. Returns that state: the
+    /// store may have another one a moment later.
     pub(super) async fn prepare(
         &mut self,
         context: &Context,
         place: Place,
-    ) -> Result<Arc<Replica>, Failure> {
+    ) -> Result<(Arc<Replica>, Arc<Loaded>), Failure> {
         let (store, replica) = (&context.schemas, context.replica(&place.id)?);
         replica.check_leader(place.epoch)?;
         check_topic(context, &replica)?;
@@ -124,13 +124,17 @@ impl Writer {
                 committed.map_err(|failure| failure.error)?;
             }
             let end = replica.view().await?.log_end_offset();
-            tokio::select! {
-                () = store.reach(Some(place.id.topic_id), end) => {}
+            let loaded = tokio::select! {
+                loaded = store.reach(Some(place.id.topic_id), end) => loaded,
                 () = Place::changed(context, Some(place)) => return Err(ErrorCode::NotLeaderOrFollower.into()),
+            };
+            if loaded.next > replica.view().await?.log_end_offset() {
+                let why = "the topic has lost records, and is read anew";
+                return Err(ApiError::new(ErrorCode::LeaderNotAvailable, why).into());
             }
-            records = store.loaded().state.repairs();
+            records = loaded.state.repairs();
             if records.is_empty() {
-                return Ok(replica);
+                return Ok((replica, loaded));
             }
         }
     }
