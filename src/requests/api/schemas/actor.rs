@@ -1,6 +1,7 @@
 //! The actor of a broker's schema registry. It follows the topic, and takes each change to the writer: its own, or
 //! that of the leader.
 
+use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,15 +16,15 @@ use super::topic::{self, Place};
 use super::writer::{Failure, Writer, Written};
 use super::{Asked, CATCH_UP_MAX, JOBS_MAX, envelope, reader};
 use crate::api::context::Context;
-use crate::client::Pool;
+use crate::client::{Connection, Pool, identity};
 use crate::error::{ApiError, ErrorCode};
 use crate::supervision::{DeathWatch, Stop};
 use crate::transport::Admission;
 
 /// How long a change may take. This is longer than the controller needs to replace a leader that has died.
 const CHANGE_MAX: Duration = Duration::from_secs(15);
-/// The pause before a change is tried again.
-const RETRY_PAUSE: Duration = Duration::from_millis(25);
+/// The first pause before a change is tried again, and the longest.
+const RETRY_PAUSES: [Duration; 2] = [Duration::from_millis(25), Duration::from_millis(250)];
 /// How often the leader looks for records that another registry has deleted badly.
 const REPAIR_EVERY: Duration = Duration::from_secs(1);
 
@@ -83,7 +84,12 @@ async fn run(context: Arc<Context>, mut admission: watch::Receiver<Admission>) {
         }
     };
     let pool = topic::pool(&context);
-    let changes = Rc::new(Changes { context: context.clone(), writer: Mutex::default(), pool });
+    let changes = Rc::new(Changes {
+        context: context.clone(),
+        writer: Mutex::default(),
+        pool,
+        asked: Cell::new(None),
+    });
     // Without a listener this broker may only validate, beside another registry that writes the topic.
     let repairing = async {
         if has_listener {
@@ -98,6 +104,8 @@ struct Changes {
     context: Arc<Context>,
     writer: Mutex<Writer>,
     pool: Pool,
+    /// The last leadership whose software is known, and whether that is Vltava.
+    asked: Cell<Option<(Place, bool)>>,
 }
 
 impl Changes {
@@ -120,7 +128,7 @@ impl Changes {
         let (store, deadline) = (&self.context.schemas, Instant::now() + CHANGE_MAX);
         // A second deletion of the latest version would delete another one.
         let may_repeat = call.request.method != "DELETE";
-        let mut was_uncertain = false;
+        let (mut was_uncertain, mut pause) = (false, RETRY_PAUSES[0]);
         loop {
             let late = || Err(Failure::uncertain(ErrorCode::RequestTimedOut));
             let attempt = timeout_at(deadline, self.attempt(call, may_forward)).await;
@@ -135,10 +143,11 @@ impl Changes {
             };
             was_uncertain |= failure.is_uncertain;
             let may_pass = failure.error.code.is_retriable() && (may_repeat || !was_uncertain);
-            if !may_forward || !may_pass || Instant::now() + 2 * RETRY_PAUSE >= deadline {
+            if !may_forward || !may_pass || Instant::now() + 2 * pause >= deadline {
                 return Err(Failure { is_uncertain: was_uncertain, ..failure });
             }
-            sleep(RETRY_PAUSE).await;
+            sleep(pause).await;
+            pause = RETRY_PAUSES[1].min(pause * 2);
         }
     }
 
@@ -161,9 +170,32 @@ impl Changes {
             Some(place) if place.leader == context.node_id => {
                 self.writer.lock().await.write(context, place, call).await
             }
-            Some(place) if may_forward => envelope::forward(context, &self.pool, place, call).await,
+            Some(place) if may_forward => {
+                self.check_software(place).await?;
+                envelope::forward(context, &self.pool, place, call).await
+            }
             _ => Err(ErrorCode::NotLeaderOrFollower.into()),
         }
+    }
+
+    /// Refuses to forward to a node of Kafka. It would close the connection, and log an error each time.
+    async fn check_software(&self, place: Place) -> Result<(), ApiError> {
+        let is_vltava = match self.asked.get() {
+            Some((known, is_vltava)) if known == place => is_vltava,
+            _ => {
+                let ask = async |leader: &Connection| identity::is_vltava(leader).await;
+                place.ask(&self.context, &self.pool, ask).await?
+            }
+        };
+        self.asked.set(Some((place, is_vltava)));
+        if is_vltava {
+            return Ok(());
+        }
+        let why = format!(
+            "broker {} leads the topic of the schemas and runs Apache Kafka, so schemas can only be read",
+            place.leader
+        );
+        Err(ApiError::new(ErrorCode::UnsupportedVersion, why))
     }
 
     /// Has the writer make its repairs also while nobody changes anything, for ever.

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::Loaded;
 use super::topic::{self, Place};
@@ -34,6 +34,8 @@ const WAIT_MS: u16 = 500;
 const PAUSES: [Duration; 2] = [Duration::from_millis(5), Duration::from_millis(500)];
 /// The pause between two questions to another broker. However many requests miss, it gets no more than these.
 const QUESTION_PAUSE: Duration = Duration::from_millis(1);
+/// The least time of a fetch that brings nothing. A leader that throttles it, for example, answers at once.
+const EMPTY_FETCH_MIN: Duration = Duration::from_millis(20);
 /// After this time the end of the topic is asked for again: the topic may be another one by now.
 const REACH_MAX: Duration = Duration::from_secs(1);
 
@@ -175,13 +177,18 @@ async fn fetch(
     };
     let (max_wait_ms, topics) = (WAIT_MS.into(), vec![topic]);
     let request = FetchRequest { max_wait_ms, min_bytes: 1, topics, ..Default::default() };
+    let begun = Instant::now();
     let response =
         place.ask(context, pool, async |leader: &Connection| leader.ask(&request).await).await?;
     check(response.error_code)?;
     let partition = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
     let partition = partition.ok_or(ErrorCode::UnknownServerError)?;
     check(partition.error_code)?;
-    Ok(partition.records.unwrap_or_default())
+    let batches = partition.records.unwrap_or_default();
+    if batches.is_empty() {
+        sleep_until(begun + EMPTY_FETCH_MIN).await;
+    }
+    Ok(batches)
 }
 
 /// The start of the topic, or the end of its committed records.
