@@ -146,6 +146,18 @@ fn the_way_back_needs_a_release_that_knows_the_features() {
 }
 
 #[test]
+fn the_way_back_loses_the_registry_and_the_validation() {
+    let mut facts = cluster("4.4");
+    facts.topics.insert("a".into(), settings(&[("redpanda.key.schema.id.validation", "true")]));
+    facts.topics.insert("b".into(), settings(&[("confluent.value.schema.validation", "false")]));
+    facts.files.insert(2, settings(&[("schema.registry.listener", ":8081")]));
+    let found = found(&facts, Way::Back(None), Level::Obstacle);
+    assert_eq!(found.len(), 2, "{found:?}");
+    assert!(found[0].starts_with("validation: topic a: "), "{found:?}");
+    assert!(found[1].starts_with("own-setting: schema.registry.listener of broker 2"), "{found:?}");
+}
+
+#[test]
 fn command_lines_are_read() {
     let read = |line: &str| {
         let variables = settings(&[("JAVA_TOOL_OPTIONS", "-Da=0 '-Db=2'")]);

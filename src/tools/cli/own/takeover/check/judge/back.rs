@@ -7,7 +7,7 @@ use super::super::settings::Settings;
 use crate::cli::own::command::list;
 use crate::config::keys::{self, OWN, listener_key};
 use crate::config::{Config, JAAS_FILE, master_key, refused_by_kafka};
-use crate::metadata::own_settings::{ENCRYPTION_KEY, GROUP_KEYS};
+use crate::metadata::own_settings::{ENCRYPTION_KEY, GROUP_KEYS, TOPIC_KEYS};
 
 /// The way out of encryption.
 const DECRYPT: &str = "set encryption.key=none, and wait until retention has removed the encrypted segments; or copy the \
@@ -54,6 +54,12 @@ fn own_keys(settings: &Settings, owner: &str, findings: &mut Findings) {
                 Level::Obstacle,
                 "topics are encrypted by it, and Kafka would store their records in clear",
                 "take it out, and end the encryption of each topic",
+            ),
+            "schema.registry.listener" => (
+                Level::Obstacle,
+                "Kafka has no schema registry, and serves no records over HTTP: the clients of this address would fail",
+                "take it out on all brokers, then start another registry on the topic of the schemas, and point the \
+                 clients to it. Two registries must never write at the same time",
             ),
             "ssl.crl.location" => (
                 Level::Obstacle,
@@ -134,6 +140,7 @@ pub(super) fn of_cluster(facts: &Facts, known: &Settings, findings: &mut Finding
         let cause = "Kafka cannot read encrypted records, and would store new ones in clear";
         findings.obstacle("encryption", format!("topic {}", some(topics)), cause, DECRYPT);
     }
+    validated_topics(facts, findings);
     for key in GROUP_KEYS {
         let groups: Vec<_> = facts
             .groups
@@ -157,5 +164,28 @@ pub(super) fn of_cluster(facts: &Facts, known: &Settings, findings: &mut Finding
         let mut new = settings.clone();
         new.retain(|name, _| !known.contains_key(name));
         own_keys(&new, &format!(" of {}", super::cluster::brokers(id)), findings);
+    }
+}
+
+/// Reports the topics that refuse records without a schema.
+fn validated_topics(facts: &Facts, findings: &mut Findings) {
+    for key in TOPIC_KEYS.into_iter().filter(|key| key.ends_with(".validation")) {
+        let is_on = |settings: &Settings| {
+            settings.get(key).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+        };
+        let topics: Vec<_> = facts
+            .topics
+            .iter()
+            .filter(|(_, settings)| is_on(settings))
+            .map(|(name, _)| name)
+            .collect();
+        if !topics.is_empty() {
+            findings.obstacle(
+                "validation",
+                format!("topic {}", some(topics)),
+                format!("Kafka has no {key}, and would accept records without a schema"),
+                "delete it with `vltava configs --alter` when you can do without it",
+            );
+        }
     }
 }
