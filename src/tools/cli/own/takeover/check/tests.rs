@@ -158,6 +158,22 @@ fn the_way_back_loses_the_registry_and_the_validation() {
 }
 
 #[test]
+fn a_store_that_is_not_built_in_is_an_obstacle() {
+    let obstacles = |class: &str| {
+        let config = Config::combined([
+            ("remote.log.storage.system.enable", "true"),
+            ("remote.log.storage.manager.class.name", class),
+            ("rsm.config.dir", "/copies"),
+        ]);
+        let mut findings = Findings::default();
+        judge::cluster::judge_node(&cluster("4.4"), &config, &[], Way::In, &mut findings);
+        findings.of(Level::Obstacle).count()
+    };
+    assert_eq!(obstacles("org.apache.kafka.server.log.remote.storage.LocalTieredStorage"), 0);
+    assert_eq!(obstacles("com.example.Store"), 1);
+}
+
+#[test]
 fn command_lines_are_read() {
     let read = |line: &str| {
         let variables = settings(&[("JAVA_TOOL_OPTIONS", "-Da=0 '-Db=2'")]);

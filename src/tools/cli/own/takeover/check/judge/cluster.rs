@@ -9,6 +9,7 @@ use super::super::report::{Findings, Level, some};
 use super::super::settings::Settings;
 use super::keys::{FINISH_MIGRATION, PlugIn, plug_ins};
 use super::{back, disks, versions};
+use crate::archive;
 use crate::cli::own::brokers::layout::Layout;
 use crate::cli::own::brokers::stopping::{Harm, harm};
 use crate::cli::own::command::{counted, list};
@@ -61,7 +62,7 @@ pub(crate) fn judge(facts: &Facts, way: Way, known: &Settings, findings: &mut Fi
     }
 }
 
-/// Refuses the topics that keep segments in remote storage.
+/// Refuses the topics that keep segments in remote storage, until the operator has seen that a node reads them.
 fn tiered_topics(facts: &Facts, findings: &mut Findings) {
     let is_tiered = |settings: &Settings| {
         settings
@@ -75,9 +76,24 @@ fn tiered_topics(facts: &Facts, findings: &mut Findings) {
         .map(|(name, _)| name)
         .collect();
     if !topics.is_empty() {
-        let cause = "remote.storage.enable is true, and Vltava cannot read the segments that a plug-in of Kafka has put into remote storage";
-        let next = "copy the records that you need, then set remote.storage.enable=false,remote.log.delete.on.disable=true, which deletes the remote ones";
+        let cause = "remote.storage.enable is true. Vltava reads the copies of Aiven's plug-in and of \
+                     LocalTieredStorage, but this check does not try whether it can read those in your store";
+        let next = "take over one broker with --nodes and --accept-obstacles, and read the oldest records of a \
+                    partition that it leads before you go on";
         findings.obstacle("tiered", format!("topic {}", some(topics)), cause, next);
+    }
+}
+
+/// Refuses a store with which the broker does not start, whether or not a topic is tiered.
+fn remote_storage(config: &Config, findings: &mut Findings) {
+    if !config.is_broker() || !config.remote_log_storage_system_enable() {
+        return;
+    }
+    let class = config.remote_log_storage_manager_class_name().unwrap_or_default();
+    let prefix = config.remote_log_storage_manager_impl_prefix();
+    if let Err(why) = archive::Settings::parse(class, prefix, &config.remote_storage_settings()) {
+        let next = "correct it, or do without tiered storage under Kafka first: see docs/tiered-storage.md";
+        findings.obstacle("tiered", "the remote storage", why, next);
     }
 }
 
@@ -173,6 +189,9 @@ pub(crate) fn judge_node(
     findings: &mut Findings,
 ) {
     let id = config.node_id();
+    if way == Way::In {
+        remote_storage(config, findings);
+    }
     let formatted: Vec<_> = dirs.iter().filter_map(|dir| dir.properties.as_ref()).collect();
     if let (Some(theirs), Some(ours)) =
         (&facts.cluster_id, formatted.first().and_then(|it| it.cluster_id.as_ref()))
