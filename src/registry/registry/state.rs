@@ -1,9 +1,10 @@
 //! All that the records of the topic say. A clone is cheap, and later records do not change it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::content::{Hash, LATEST, Version};
 use super::fault::Fault;
@@ -35,6 +36,9 @@ pub struct State {
     leftovers: OrdSet<Key>,
     /// The highest `seq` in the keys of Redpanda.
     sequence: Option<i64>,
+    /// About the bytes in memory for each key that can be deleted, and their sum.
+    weights: OrdMap<Key, usize>,
+    bytes: usize,
 }
 
 fn place(list: &[Arc<Version>], version: &Version) -> Result<usize, usize> {
@@ -95,7 +99,14 @@ impl State {
             return Ok(());
         }
         self.sequence = self.sequence.max(sequence);
-        self.set(&key, json::parse(value)?, timestamp)?;
+        let value = json::parse(value)?;
+        // A name is in several maps.
+        let weight = json::weight(&value) + 4 * raw.len();
+        self.set(&key, value, timestamp)?;
+        if matches!(key, Key::Schema(..) | Key::Config(_) | Key::Mode(_) | Key::Context(_)) {
+            self.bytes += weight;
+            self.bytes -= self.weights.insert(key.clone(), weight).unwrap_or(0);
+        }
         self.note_spelling(key, raw);
         Ok(())
     }
@@ -150,6 +161,7 @@ impl State {
             Key::Context(context) => drop(self.contexts.remove(context)),
             _ => return,
         }
+        self.bytes -= self.weights.remove(key).unwrap_or(0);
         let Some(spellings) = self.spellings.get_mut(key) else { return };
         spellings.retain(|known| **known != *raw);
         if spellings.is_empty() {
@@ -222,12 +234,35 @@ impl State {
     /// Tombstones for the records that another registry has deleted with other bytes in their keys.
     pub fn repairs(&self) -> Vec<Record> {
         let keys = self.leftovers.iter().take(REPAIRS_MAX);
-        keys.flat_map(|key| self.records_for(key, None)).collect()
+        let (mut contexts, mut tombstones) = (BTreeSet::new(), Vec::new());
+        for key in keys {
+            let records = self.records_for(key, None);
+            if let Key::Schema(subject, _) = key
+                && !records.is_empty()
+            {
+                contexts.insert(names::context_of(subject));
+            }
+            tombstones.extend(records);
+        }
+        let ids = contexts.into_iter().flat_map(|context| self.records_for_highest_id(context));
+        ids.chain(tombstones).collect()
+    }
+
+    /// The record by which the highest id of a context outlives the record of its schema. It goes before each
+    /// tombstone of a schema: the record of a higher id may be gone already.
+    pub(super) fn records_for_highest_id(&self, context: &str) -> Vec<Record> {
+        let value = json!({"id": self.highest_id(context)});
+        self.records_for(&Key::HighestId(context.to_owned()), Some(value))
     }
 
     /// The number of subjects, with those that are deleted softly.
     pub fn subject_count(&self) -> usize {
         self.subjects.len()
+    }
+
+    /// About the bytes that it takes in memory.
+    pub(super) const fn bytes(&self) -> usize {
+        self.bytes
     }
 
     /// The number of different schemas.

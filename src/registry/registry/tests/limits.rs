@@ -85,3 +85,25 @@ fn broken_requests_are_refused_and_a_byte_order_mark_is_read() {
     assert_refused(&registry.ask("GET /subjects/%ff/versions"), 400, "escape");
     assert_refused(&registry.ask("GET /subjects/s/versions/0"), 42202, "latest");
 }
+
+#[test]
+fn an_import_leaves_ids_for_other_subjects() {
+    let mut registry = Registry::default();
+    registry.with("PUT /mode/s", &json!({"mode": "IMPORT"}));
+    let import = |id: i32| and(record("A", &[]), "id", json!(id));
+    assert_refused(&registry.register("s", &import(i32::MAX)), 42205, "too few");
+    assert_eq!(registry.register("s", &import(2_000_000_000))["id"], 2_000_000_000);
+    assert_eq!(registry.register("t", &record("B", &[]))["id"], 2_000_000_001);
+}
+
+#[test]
+fn a_full_registry_answers_known_schemas_and_lets_deletions_make_room() {
+    let mut registry = Registry { bytes_max: Some(1), ..Registry::default() };
+    assert_eq!(registry.register("a", &record("A", &[]))["id"], 1);
+    assert_refused(&registry.register("b", &record("B", &[])), 42205, "is full");
+    assert_refused(&registry.with("PUT /config/b", &json!({"normalize": true})), 42205, "is full");
+    assert_eq!(registry.register("a", &record("A", &[]))["id"], 1);
+    assert_eq!(registry.ask("DELETE /subjects/a/versions/1"), 1);
+    assert_eq!(registry.ask("DELETE /subjects/a?permanent=true"), json!([1]));
+    assert_eq!(registry.register("b", &record("B", &[]))["id"], 2);
+}

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::Loaded;
 use super::topic::{self, Place};
@@ -34,6 +34,8 @@ const WAIT_MS: u16 = 500;
 const PAUSES: [Duration; 2] = [Duration::from_millis(5), Duration::from_millis(500)];
 /// The pause between two questions to another broker. However many requests miss, it gets no more than these.
 const QUESTION_PAUSE: Duration = Duration::from_millis(1);
+/// The least time of a fetch that brings nothing. A leader that throttles it, for example, answers at once.
+const EMPTY_FETCH_MIN: Duration = Duration::from_millis(20);
 /// After this time the end of the topic is asked for again: the topic may be another one by now.
 const REACH_MAX: Duration = Duration::from_secs(1);
 
@@ -46,7 +48,7 @@ pub(super) async fn follow(context: &Arc<Context>) {
     loop {
         let place = Place::of(context);
         let Some(known) = place else {
-            context.schemas.loaded.send_replace(Arc::default());
+            context.schemas.reset(None, 0);
             Place::changed(context, None).await;
             continue;
         };
@@ -82,11 +84,10 @@ async fn step(context: &Arc<Context>, pool: &Pool, place: Place) -> Result<(), A
             applied.map_err(|error| ApiError::new(error.code(), error.to_string()))?
         }
         // It is a new topic, or the state has records that the topic has no more.
-        Err(error) if error.code == ErrorCode::OffsetOutOfRange => Loaded {
-            topic,
-            next: offset(context, pool, place, EARLIEST).await?,
-            ..Loaded::default()
-        },
+        Err(error) if error.code == ErrorCode::OffsetOutOfRange => {
+            store.reset(topic, offset(context, pool, place, EARLIEST).await?);
+            return Ok(());
+        }
         Err(error) => return Err(error),
     };
     store.loaded.send_replace(Arc::new(loaded));
@@ -176,13 +177,18 @@ async fn fetch(
     };
     let (max_wait_ms, topics) = (WAIT_MS.into(), vec![topic]);
     let request = FetchRequest { max_wait_ms, min_bytes: 1, topics, ..Default::default() };
+    let begun = Instant::now();
     let response =
         place.ask(context, pool, async |leader: &Connection| leader.ask(&request).await).await?;
     check(response.error_code)?;
     let partition = response.responses.into_iter().flat_map(|topic| topic.partitions).next();
     let partition = partition.ok_or(ErrorCode::UnknownServerError)?;
     check(partition.error_code)?;
-    Ok(partition.records.unwrap_or_default())
+    let batches = partition.records.unwrap_or_default();
+    if batches.is_empty() {
+        sleep_until(begun + EMPTY_FETCH_MIN).await;
+    }
+    Ok(batches)
 }
 
 /// The start of the topic, or the end of its committed records.
@@ -234,8 +240,9 @@ pub(super) async fn fulfil_wishes(context: &Context) {
             continue;
         };
         pause = PAUSES[0];
-        if timeout(REACH_MAX, store.reach(place.map(|place| place.id.topic_id), end)).await.is_ok()
-        {
+        let reaching = store.reach(place.map(|place| place.id.topic_id), end);
+        if let Ok(loaded) = timeout(REACH_MAX, reaching).await {
+            loaded.is_whole.store(true, Ordering::Release);
             store.fulfilled.send_replace(wish);
         }
         if place.is_some_and(|place| place.leader != context.node_id) {
