@@ -31,6 +31,8 @@ pub const TRANSACTION_TOPIC: &str = "__transaction_state";
 pub const TRANSACTION_TIMEOUT_MAX_MS: Millis = 900_000;
 /// The topic of the share coordinators.
 pub const SHARE_TOPIC: &str = "__share_group_state";
+/// The topic of the remote log metadata.
+pub const REMOTE_LOG_TOPIC: &str = "__remote_log_metadata";
 
 /// Whether `topic` is one of those that clients may not write to.
 pub fn is_internal_topic(topic: &str) -> bool {

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use super::files::{File, Files};
 use super::names;
 use crate::error::is_disk_full;
-use crate::types::METADATA_TOPIC;
+use crate::types::{METADATA_TOPIC, REMOTE_LOG_TOPIC};
 
 /// The name of the file that holds the reserve.
 const RESERVE: &str = ".reserve";
@@ -56,10 +56,14 @@ impl Reserve {
     }
 }
 
-/// Whether a file has records of a partition: a segment, or one that is being made.
+/// Whether a file has records of a partition: a segment, or one that is being made. The cluster's metadata does not
+/// count, and neither does the remote log metadata: a tiered log frees no room until its copies are written there.
 pub(super) fn holds_records(path: &Path) -> bool {
     let name_of = |path| Path::file_name(path).and_then(|name| name.to_str());
-    let is_metadata = |dir: &str| dir.strip_suffix("-0") == Some(METADATA_TOPIC);
+    let is_metadata = |dir: &str| {
+        dir.strip_suffix("-0") == Some(METADATA_TOPIC)
+            || dir.rsplit_once('-').is_some_and(|(topic, _)| topic == REMOTE_LOG_TOPIC)
+    };
     name_of(path).is_some_and(|name| name.contains(names::LOG))
         && !path.parent().and_then(name_of).is_some_and(is_metadata)
 }
@@ -201,6 +205,14 @@ mod tests {
         records.truncate(30_000).unwrap();
         records.write_at(&[0; 10], 30_000).unwrap();
         assert_eq!((room.is_full(), memory.used()), (false, 31_510));
+    }
+
+    #[test]
+    fn the_remote_log_metadata_may_use_the_reserve_unless_it_moves() {
+        let holds = |dir: &str| holds_records(&Path::new("/data").join(dir).join("0.log"));
+        assert!(!holds("__remote_log_metadata-17"));
+        assert!(holds("__remote_log_metadata-17.0123-future"));
+        assert!(holds("__remote_log_metadata-old-0"));
     }
 
     #[test]
