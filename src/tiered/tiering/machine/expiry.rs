@@ -60,7 +60,7 @@ pub(crate) fn plan(copies: &Copies, leader: &Leader, now: Millis) -> Plan {
         }
         (excess, log_start) = (excess.saturating_sub(bytes), end);
     }
-    let doomed = copies.iter().filter(|copy| is_doomed(copy, leader, log_start, now));
+    let doomed = copies.iter().filter(|copy| is_doomed(copy, copies, leader, log_start, now));
     Plan { log_start, doomed: doomed.cloned().collect(), total_bytes }
 }
 
@@ -75,7 +75,13 @@ fn is_too_old(copy: &SegmentCopy, leader: &Leader, now: Millis) -> bool {
     limit_ms >= 0 && now.saturating_sub(copy.max_timestamp) > limit_ms
 }
 
-fn is_doomed(copy: &SegmentCopy, leader: &Leader, log_start: Offset, now: Millis) -> bool {
+fn is_doomed(
+    copy: &SegmentCopy,
+    all: &Copies,
+    leader: &Leader,
+    log_start: Offset,
+    now: Millis,
+) -> bool {
     if copy.last_epoch() > leader.epoch {
         // It is a successor's, of whom this leader has not heard yet.
         return false;
@@ -90,7 +96,10 @@ fn is_doomed(copy: &SegmentCopy, leader: &Leader, log_start: Offset, now: Millis
         // It may be finished before this leader's record arrives. So nobody may need it.
         CopyState::Started => {
             let is_old = now.saturating_sub(copy.changed_at) > UNFINISHED_MS;
-            leader.given_up.contains(&copy.id) || is_old && copy.end_offset < leader.copied
+            // Below the local start `copied` proves nothing: the topic may have lost the record that finished it.
+            let offsets = copy.start_offset.max(log_start)..leader.copied;
+            leader.given_up.contains(&copy.id)
+                || is_old && all.copied_until(offsets, &leader.epochs) > copy.end_offset
         }
         // Another history stays for as long as its records would have, or its epochs are known.
         CopyState::Finished if !copy.agrees_behind(log_start, &leader.epochs) => {
@@ -205,6 +214,13 @@ mod tests {
         ];
         let leader = Leader { given_up: [Uuid::from_bytes([7; 16])].into(), ..leader((-1, -1)) };
         assert_eq!(decide(three().into_iter().chain(more), &leader), (0, vec![4, 7]));
+    }
+
+    #[test]
+    fn an_unfinished_copy_stays_if_no_other_has_its_records() {
+        let [first, second, third] = three();
+        let all = [first, in_state(second, CopyState::Started, 0), third];
+        assert_eq!(decide(all, &leader((-1, -1))), (0, vec![]));
     }
 
     #[test]
