@@ -1,4 +1,4 @@
-//! The settings of `__remote_log_metadata`, behind `rlmm.config.`, and the topic as Kafka creates it. Values only.
+//! The settings of `__remote_log_metadata`, behind `rlmm.config.`, and the topic that they describe. Values only.
 
 use std::collections::BTreeMap;
 
@@ -56,6 +56,9 @@ impl MetadataSettings {
             ("min.insync.replicas", self.min_isr.to_string()),
             ("remote.storage.enable", "false".to_owned()),
             ("retention.ms", self.retention_ms.to_string()),
+            // Kafka leaves these to the brokers' defaults. But a lost record here is a lost segment.
+            ("retention.bytes", "-1".to_owned()),
+            ("unclean.leader.election.enable", "false".to_owned()),
         ];
         CreatableTopic {
             name: REMOTE_LOG_TOPIC.to_owned(),

@@ -229,7 +229,10 @@ fn segments_are_copied_leave_the_disk_and_expire() {
         assert_eq!(site.open().await.highest_remote_offset(), Some(3));
         let image = site.node().image();
         let settings = image.configs.topic(REMOTE_LOG_TOPIC).expect("it was created");
-        assert_eq!(Vec::from_iter(settings.values()), ["delete", "2", "false", "-1"]);
+        assert_eq!(
+            Vec::from_iter(settings.values()),
+            ["delete", "2", "false", "-1", "-1", "false"]
+        );
         let replica = site.replica().expect("it is there");
         replica
             .with_log(|log| log.delete_records(1))
