@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use super::copy::{CopyState, SegmentCopy};
 use crate::archive::SegmentKey;
-use crate::log::epochs::Epochs;
+use crate::log::epochs::{EpochEntry, Epochs};
 use crate::types::{LeaderEpoch, Offset, TopicIdPartition, Uuid};
 
 /// The copies of one partition, in every state but the last.
@@ -183,5 +183,27 @@ impl Copies {
         };
         let found = self.around(offset - 1).filter_map(|copy| Some((likelihood(copy)?, copy)));
         found.max_by_key(|(likelihood, _)| *likelihood).map(|(_, copy)| copy)
+    }
+
+    /// The epochs of the records before `first`, back to `log_start` or to the first offset that no copy has.
+    pub fn epochs_before(&self, mut first: EpochEntry, log_start: Offset) -> Epochs {
+        let mut newest_first = Vec::new();
+        while first.start_offset > log_start
+            && let Some(copy) = self.before(first.start_offset, first.epoch)
+        {
+            let end = first.start_offset;
+            let runs = copy.runs().filter(|(_, offsets)| offsets.start < end);
+            let older: Vec<_> = runs
+                .map(|(epoch, offsets)| EpochEntry { epoch, start_offset: offsets.start })
+                .collect();
+            let Some(oldest) = older.first().copied() else { break };
+            first = oldest;
+            newest_first.extend(older.into_iter().rev());
+        }
+        let mut epochs = Epochs::default();
+        for entry in newest_first.into_iter().rev() {
+            epochs.assign(entry.epoch, entry.start_offset);
+        }
+        epochs
     }
 }

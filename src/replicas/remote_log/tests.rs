@@ -134,3 +134,16 @@ fn the_copy_before_a_log_without_older_epochs_is_of_its_history() {
     assert_eq!(name(copies.before(90, 1)), Some(1));
     assert_eq!(name(copies.before(0, 0)), None);
 }
+
+#[test]
+fn the_records_of_copies_tell_the_epochs_that_a_log_has_lost() {
+    let copies = finished([
+        started(1, 0..10, &[(0, 0)]),
+        started(2, 10..20, &[(0, 10), (1, 15)]),
+        started(3, 20..40, &[(2, 20), (3, 30)]),
+    ]);
+    let first = EpochEntry { epoch: 2, start_offset: 25 };
+    assert_eq!(copies.epochs_before(first, 0), epochs(&[(0, 0), (1, 15), (2, 20)]));
+    assert_eq!(copies.epochs_before(first, 20), epochs(&[(2, 20)]));
+    assert_eq!(copies.epochs_before(first, 25), epochs(&[]));
+}

@@ -111,8 +111,18 @@ fn settle(log: &mut Log, copies: &Copies) -> Result<Option<Offset>, Error> {
     if !log.view().is_tiered() {
         return Ok(None);
     }
-    let (epochs, local_start) = (log.view().epochs(), log.local_start_offset());
-    if log.view().is_leader() && log.log_start_offset() < local_start {
+    let (log_start, local_start) = (log.log_start_offset(), log.local_start_offset());
+    let leads_copies = log.view().is_leader() && log_start < local_start;
+    // The file in a copy may begin too late as well. Older copies would pass for another history, and be deleted.
+    let earliest = log.view().epochs().earliest();
+    if let Some(first) = earliest.filter(|_| leads_copies) {
+        let older = copies.epochs_before(first, log_start);
+        if older.earliest().is_some() {
+            log.restore_epochs(&older)?;
+        }
+    }
+    let epochs = log.view().epochs();
+    if leads_copies {
         // A former leader has deleted copies, or a crash has taken the checkpoint. Followers adopt the result.
         let first =
             copies.chain(log.log_start_offset(), &epochs).next().map(|(_, offsets)| offsets.start);
