@@ -9,6 +9,10 @@ use crate::metrics::{Column, Family, Page, Table};
 use crate::remote_log::{SegmentCopy, Tier};
 use crate::types::{Millis, TopicIdPartition, TopicPartition, Uuid};
 
+/// While so many failed attempts cannot even be deleted, the store is away. Each new one would be three more records in
+/// the topic, so the next waits for this long.
+const GIVEN_UP_MAX: (usize, Millis) = (3, 10 * 60_000);
+
 /// A number of segments, and their bytes.
 type Amount = (u64, u64);
 
@@ -62,6 +66,13 @@ impl Progress {
     /// The failed attempts to copy since the last one that succeeded.
     pub(super) fn failures(&self) -> u32 {
         self.copy_failure.as_ref().map_or(0, |failing| failing.times)
+    }
+
+    /// Whether the next attempt to copy waits. Not after a success: a store may take objects, and refuse deletions.
+    pub(super) fn waits_for_store(&self, now: Millis) -> bool {
+        self.copy_failure.is_some()
+            && self.given_up.len() >= GIVEN_UP_MAX.0
+            && now - self.attempted_at < GIVEN_UP_MAX.1
     }
 
     /// Takes note of copies that are gone.
@@ -204,4 +215,18 @@ pub(super) fn of_node(tier: &Tier) -> Vec<Family> {
     ];
     let gauges = gauges.map(|(name, help, value)| Family::gauge(name, help, value as f64));
     gauges.into_iter().chain(counters.map(|(name, help, value)| Family::counter(name, help, value as f64))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn half_copies_that_cannot_be_deleted_slow_down_only_attempts_that_fail() {
+        let given_up = [1, 2, 3].map(|name| Uuid::from_bytes([name; 16])).into();
+        let mut progress = Progress { given_up, ..Progress::default() };
+        assert!(!progress.waits_for_store(1));
+        progress.copy_failure = Some(Failing::after(None, String::new(), 0));
+        assert!(progress.waits_for_store(1) && !progress.waits_for_store(GIVEN_UP_MAX.1));
+    }
 }

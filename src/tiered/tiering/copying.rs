@@ -23,10 +23,6 @@ use crate::partition::replica::Replica;
 use crate::remote_log::{Copies, CopyState, SegmentCopy};
 use crate::types::{Millis, Offset, Uuid};
 
-/// While so many failed attempts cannot even be deleted, the store is away. Each new one would be three more records in
-/// the topic, so the next waits for this long.
-const GIVEN_UP_MAX: (usize, Millis) = (3, 10 * 60_000);
-
 const IN_CLEAR: &str = "the topic is encrypted and the bucket is not";
 
 /// The reason why a segment was not copied.
@@ -42,10 +38,7 @@ impl Tiering {
     /// Copies the next segment that is due. False if there is none.
     pub(super) async fn copy_next(&self, replica: &Arc<Replica>) -> Result<bool, Failure> {
         let now = self.passed();
-        let waits = self.board.change(&replica.id, |progress| {
-            progress.given_up.len() >= GIVEN_UP_MAX.0
-                && now - progress.attempted_at < GIVEN_UP_MAX.1
-        });
+        let waits = self.board.change(&replica.id, |progress| progress.waits_for_store(now));
         if waits != Some(false) {
             return Ok(false);
         }
