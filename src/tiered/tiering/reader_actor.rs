@@ -232,8 +232,11 @@ impl MetadataReader {
             }
             News::Records(_, bytes) => {
                 let decoded = reading::decode(&bytes);
+                let is_complete = tier.with_catalog(number, Catalog::is_complete) == Some(true);
                 match &decoded.error {
                     Some(error) => self.error.clone_from(error),
+                    // A leader may answer fetches, and never tell its end. Nothing is copied or deleted then.
+                    None if bytes.is_empty() && !is_complete => {}
                     None => followed.read_at = now,
                 }
                 let has_grown = !bytes.is_empty()
