@@ -7,7 +7,9 @@ use parking_lot::Mutex;
 use super::machine::backlog::Waiting;
 use crate::metrics::{Column, Family, Page, Table};
 use crate::remote_log::{SegmentCopy, Tier};
-use crate::types::{Millis, TopicIdPartition, TopicPartition, Uuid};
+use crate::types::{
+    Millis, Offset, TRANSACTION_TIMEOUT_MAX_MS, TopicIdPartition, TopicPartition, Uuid,
+};
 
 /// While so many failed attempts cannot even be deleted, the store is away. Each new one would be three more records in
 /// the topic, so the next waits for this long.
@@ -44,6 +46,8 @@ pub(super) struct Progress {
     /// The closed segments that no copy has.
     pub(super) copy_lag: Amount,
     pub(super) waiting: Waiting,
+    /// The first offset of the open transaction that keeps the next segment from being copied, and since when.
+    pub(super) held: Option<(Offset, Millis)>,
     pub(super) copy_failure: Option<Failing>,
     /// When the last copy was begun.
     pub(super) attempted_at: Millis,
@@ -153,6 +157,17 @@ impl Board {
                 why(&progress.copy_failure)
             )
         });
+        let copying = copying.or_else(|| {
+            all.values().find_map(|(name, progress)| {
+                let (offset, since) = progress.held?;
+                (now - since >= TRANSACTION_TIMEOUT_MAX_MS).then(|| {
+                    format!(
+                        "copying to remote storage lags: local segments stay, and the disk fills. {name} waits for \
+                         the transaction that begins at offset {offset}"
+                    )
+                })
+            })
+        });
         let deleting = all.values().find(|(_, progress)| is_long(&progress.delete_failure));
         let deleting = deleting.map(|(name, progress)| {
             format!(
@@ -228,5 +243,16 @@ mod tests {
         assert!(!progress.waits_for_store(1));
         progress.copy_failure = Some(Failing::after(None, String::new(), 0));
         assert!(progress.waits_for_store(1) && !progress.waits_for_store(GIVEN_UP_MAX.1));
+    }
+
+    #[test]
+    fn a_transaction_that_hangs_is_a_trouble() {
+        let (board, id) =
+            (Board::default(), TopicIdPartition { topic_id: Uuid::ZERO, partition: 0 });
+        board.add(id, &TopicPartition::new("t", 0));
+        board.change(&id, |progress| progress.held = Some((7, 0)));
+        assert_eq!(board.troubles(1, TRANSACTION_TIMEOUT_MAX_MS - 1), [None, None]);
+        let [copying, _] = board.troubles(1, TRANSACTION_TIMEOUT_MAX_MS);
+        assert!(copying.is_some_and(|text| text.ends_with("offset 7")));
     }
 }

@@ -94,7 +94,11 @@ impl Tiering {
                 .map_or(-1, |newest| now.saturating_sub(newest))
         };
         let due = &closed[..backlog::due(&closed, limits, age_ms)];
+        let (stable, committed) = (limits.last_stable_offset, view.high_watermark());
+        let is_held = closed.first().is_some_and(|next| stable < next.end && next.end <= committed);
         self.board.change(&replica.id, |progress| {
+            let held = progress.held.filter(|(offset, _)| *offset == stable);
+            progress.held = is_held.then(|| held.unwrap_or((stable, self.passed())));
             progress.copy_lag = (closed.len() as u64, closed.iter().map(|one| one.size).sum());
             progress.waiting.note(
                 copied,
