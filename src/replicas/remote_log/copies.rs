@@ -172,6 +172,14 @@ impl Copies {
         }
     }
 
+    /// Whether a copy lies further on within `offsets`. Leaders copy in order, so a log that is copied only up to
+    /// `offsets.start` then waits in vain.
+    pub fn skips(&self, offsets: Range<Offset>, epochs: &Epochs) -> bool {
+        self.chain(offsets.start, epochs)
+            .take_while(|(copy, _)| copy.end_offset < offsets.end)
+            .any(|(copy, _)| copy.start_offset > offsets.start)
+    }
+
     /// The copy that most likely has the record before `offset` of a log that has lost its older epochs. The record at
     /// `offset` has the leader epoch `epoch`.
     pub fn before(&self, offset: Offset, epoch: LeaderEpoch) -> Option<&SegmentCopy> {

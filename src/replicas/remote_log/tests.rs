@@ -147,3 +147,13 @@ fn the_records_of_copies_tell_the_epochs_that_a_log_has_lost() {
     assert_eq!(copies.epochs_before(first, 20), epochs(&[(2, 20)]));
     assert_eq!(copies.epochs_before(first, 25), epochs(&[]));
 }
+
+#[test]
+fn a_follower_whose_epochs_begin_elsewhere_sees_that_it_is_skipped() {
+    let copies = finished([started(1, 0..20, &[(0, 0), (1, 10)]), started(2, 20..30, &[(1, 20)])]);
+    // Compaction had taken the first records of epoch 1 when it fetched them.
+    let log = epochs(&[(0, 0), (1, 12)]);
+    assert_eq!(copies.copied_until(0..35, &log), 0);
+    assert!(copies.skips(0..35, &log) && !copies.skips(0..25, &log));
+    assert!(!copies.skips(30..35, &epochs(&[(0, 0), (1, 10)])));
+}

@@ -52,6 +52,8 @@ pub struct Copier {
     comparing: Schedule,
     copying: Schedule,
     expiring: Schedule,
+    /// The followers whose comparisons fail.
+    stuck: BTreeMap<TopicIdPartition, Failing>,
     /// The partitions of deleted topics whose copies this node deletes.
     deleted: BTreeSet<TopicIdPartition>,
     /// Since when partitions have had copies and no topic.
@@ -72,6 +74,7 @@ impl Copier {
             comparing: Schedule::default(),
             copying: Schedule::default(),
             expiring: Schedule::default(),
+            stuck: BTreeMap::new(),
             deleted: BTreeSet::new(),
             missing: BTreeMap::new(),
             search_at: 0,
@@ -213,7 +216,7 @@ impl Copier {
         let comparing = async move { (tiering.compare(&replica).await, replica) };
         ctx.spawn(wrap_future::<_, Self>(comparing).map(
             move |(compared, replica), copier, ctx| {
-                let now = copier.tiering.passed();
+                let (now, stuck) = (copier.tiering.passed(), copier.stuck.remove(&id));
                 let pause_ms = match compared {
                     Ok(None) => copier.tick_ms(),
                     Ok(Some(compared)) => {
@@ -229,6 +232,11 @@ impl Copier {
                                     .change(&id, |progress| progress.copy_failure = None),
                             ),
                         }
+                        copier.interval_ms()
+                    }
+                    Err(why) if !replica.leads() => {
+                        let why = format!("{}: {why}", replica.name);
+                        copier.stuck.insert(id, Failing::after(stuck, why, now));
                         copier.interval_ms()
                     }
                     Err(why) => copier.copy_failed(&replica, Failure::Passing(why), now),
@@ -331,8 +339,16 @@ impl Copier {
             self.roles.len()
         ));
         let limit_ms = self.interval_ms().saturating_mul(10).clamp(LAG_MS[0], LAG_MS[1]);
-        let troubles = self.tiering.board.troubles(limit_ms, now);
-        for (kind, trouble) in ["copying", "deleting"].into_iter().zip(troubles) {
+        let [lagging, deleting] = self.tiering.board.troubles(limit_ms, now);
+        let roles = &self.roles;
+        self.stuck.retain(|id, _| roles.get(id).is_some_and(|role| role.leads.is_none()));
+        let stuck = self.stuck.values().find(|failing| now - failing.since >= limit_ms);
+        let following = stuck.map(|failing| {
+            format!("a follower keeps its local segments, and the disk fills. {}", failing.why)
+        });
+        for (kind, trouble) in
+            [("copying", lagging), ("deleting", deleting), ("following", following)]
+        {
             if let Some(text) = &trouble
                 && self.may_warn(kind, now)
             {

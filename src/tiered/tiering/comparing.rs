@@ -39,6 +39,12 @@ impl Tiering {
             replica.with_log(move |log| tier.copies(&id).map(|copies| settle(log, &copies)));
         let Ok(Some(settled)) = settled.await else { return Ok(None) };
         let Some(copied) = settled.map_err(|error| error.to_string())? else { return Ok(None) };
+        if !replica.leads() && known.skips(copied..view.log_end_offset(), &view.epochs()) {
+            return Err(format!(
+                "no copy has its records from offset {copied} on with the same leader epochs (make it the leader for a \
+                 while)"
+            ));
+        }
         let next = if replica.leads() { self.backlog(replica, &view, copied) } else { None };
         Ok(Some(Compared { view, next }))
     }
