@@ -101,11 +101,12 @@ fn is_doomed(
             leader.given_up.contains(&copy.id)
                 || is_old && all.copied_until(offsets, &leader.epochs) > copy.end_offset
         }
-        // Another history stays for as long as its records would have, or its epochs are known.
+        // Another history stays for as long as its records would have, or until the log start is past its epochs and
+        // its beginning. A leader that has lost its disk knows none of the epochs, and the copies are all that is left.
         CopyState::Finished if !copy.agrees_behind(log_start, &leader.epochs) => {
             let first = leader.epochs.earliest().filter(|first| first.start_offset <= log_start);
-            is_too_old(copy, leader, now)
-                || first.is_some_and(|first| copy.last_epoch() < first.epoch)
+            let is_forgotten = first.is_some_and(|first| copy.last_epoch() < first.epoch);
+            is_too_old(copy, leader, now) || is_forgotten && copy.start_offset < log_start
         }
         CopyState::Finished => false,
     }
@@ -230,6 +231,17 @@ mod tests {
             decide(three().into_iter().chain(others), &leader((NOW - 19, -1))),
             (10, vec![1, 4])
         );
+    }
+
+    #[test]
+    fn a_leader_that_begins_empty_leaves_the_copies_to_the_retention() {
+        let empty = |retention| {
+            let mut epochs = Epochs::default();
+            epochs.assign(4, 0);
+            Leader { epoch: 4, epochs, copied: 0, only_local_bytes: 0, ..leader(retention) }
+        };
+        assert_eq!(decide(three(), &empty((-1, -1))), (0, vec![]));
+        assert_eq!(decide(three(), &empty((NOW - 19, -1))), (0, vec![1]));
     }
 
     #[test]
