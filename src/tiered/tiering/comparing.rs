@@ -39,6 +39,12 @@ impl Tiering {
             replica.with_log(move |log| tier.copies(&id).map(|copies| settle(log, &copies)));
         let Ok(Some(settled)) = settled.await else { return Ok(None) };
         let Some(copied) = settled.map_err(|error| error.to_string())? else { return Ok(None) };
+        if !replica.leads() && known.skips(copied..view.log_end_offset(), &view.epochs()) {
+            return Err(format!(
+                "no copy has its records from offset {copied} on with the same leader epochs (make it the leader for a \
+                 while)"
+            ));
+        }
         let next = if replica.leads() { self.backlog(replica, &view, copied) } else { None };
         Ok(Some(Compared { view, next }))
     }
@@ -94,7 +100,11 @@ impl Tiering {
                 .map_or(-1, |newest| now.saturating_sub(newest))
         };
         let due = &closed[..backlog::due(&closed, limits, age_ms)];
+        let (stable, committed) = (limits.last_stable_offset, view.high_watermark());
+        let is_held = closed.first().is_some_and(|next| stable < next.end && next.end <= committed);
         self.board.change(&replica.id, |progress| {
+            let held = progress.held.filter(|(offset, _)| *offset == stable);
+            progress.held = is_held.then(|| held.unwrap_or((stable, self.passed())));
             progress.copy_lag = (closed.len() as u64, closed.iter().map(|one| one.size).sum());
             progress.waiting.note(
                 copied,
@@ -111,8 +121,18 @@ fn settle(log: &mut Log, copies: &Copies) -> Result<Option<Offset>, Error> {
     if !log.view().is_tiered() {
         return Ok(None);
     }
-    let (epochs, local_start) = (log.view().epochs(), log.local_start_offset());
-    if log.view().is_leader() && log.log_start_offset() < local_start {
+    let (log_start, local_start) = (log.log_start_offset(), log.local_start_offset());
+    let leads_copies = log.view().is_leader() && log_start < local_start;
+    // The file in a copy may begin too late as well. Older copies would pass for another history, and be deleted.
+    let earliest = log.view().epochs().earliest();
+    if let Some(first) = earliest.filter(|_| leads_copies) {
+        let older = copies.epochs_before(first, log_start);
+        if older.earliest().is_some() {
+            log.restore_epochs(&older)?;
+        }
+    }
+    let epochs = log.view().epochs();
+    if leads_copies {
         // A former leader has deleted copies, or a crash has taken the checkpoint. Followers adopt the result.
         let first =
             copies.chain(log.log_start_offset(), &epochs).next().map(|(_, offsets)| offsets.start);

@@ -60,7 +60,7 @@ pub(crate) fn plan(copies: &Copies, leader: &Leader, now: Millis) -> Plan {
         }
         (excess, log_start) = (excess.saturating_sub(bytes), end);
     }
-    let doomed = copies.iter().filter(|copy| is_doomed(copy, leader, log_start, now));
+    let doomed = copies.iter().filter(|copy| is_doomed(copy, copies, leader, log_start, now));
     Plan { log_start, doomed: doomed.cloned().collect(), total_bytes }
 }
 
@@ -75,7 +75,13 @@ fn is_too_old(copy: &SegmentCopy, leader: &Leader, now: Millis) -> bool {
     limit_ms >= 0 && now.saturating_sub(copy.max_timestamp) > limit_ms
 }
 
-fn is_doomed(copy: &SegmentCopy, leader: &Leader, log_start: Offset, now: Millis) -> bool {
+fn is_doomed(
+    copy: &SegmentCopy,
+    all: &Copies,
+    leader: &Leader,
+    log_start: Offset,
+    now: Millis,
+) -> bool {
     if copy.last_epoch() > leader.epoch {
         // It is a successor's, of whom this leader has not heard yet.
         return false;
@@ -90,13 +96,17 @@ fn is_doomed(copy: &SegmentCopy, leader: &Leader, log_start: Offset, now: Millis
         // It may be finished before this leader's record arrives. So nobody may need it.
         CopyState::Started => {
             let is_old = now.saturating_sub(copy.changed_at) > UNFINISHED_MS;
-            leader.given_up.contains(&copy.id) || is_old && copy.end_offset < leader.copied
+            // Below the local start `copied` proves nothing: the topic may have lost the record that finished it.
+            let offsets = copy.start_offset.max(log_start)..leader.copied;
+            leader.given_up.contains(&copy.id)
+                || is_old && all.copied_until(offsets, &leader.epochs) > copy.end_offset
         }
-        // Another history stays for as long as its records would have, or its epochs are known.
+        // Another history stays for as long as its records would have, or until the log start is past its epochs and
+        // its beginning. A leader that has lost its disk knows none of the epochs, and the copies are all that is left.
         CopyState::Finished if !copy.agrees_behind(log_start, &leader.epochs) => {
             let first = leader.epochs.earliest().filter(|first| first.start_offset <= log_start);
-            is_too_old(copy, leader, now)
-                || first.is_some_and(|first| copy.last_epoch() < first.epoch)
+            let is_forgotten = first.is_some_and(|first| copy.last_epoch() < first.epoch);
+            is_too_old(copy, leader, now) || is_forgotten && copy.start_offset < log_start
         }
         CopyState::Finished => false,
     }
@@ -208,12 +218,30 @@ mod tests {
     }
 
     #[test]
+    fn an_unfinished_copy_stays_if_no_other_has_its_records() {
+        let [first, second, third] = three();
+        let all = [first, in_state(second, CopyState::Started, 0), third];
+        assert_eq!(decide(all, &leader((-1, -1))), (0, vec![]));
+    }
+
+    #[test]
     fn a_copy_of_another_history_blocks_nothing_and_moves_no_log_start() {
         let others = [copy(4, 5..500, 2), copy(5, 0..10, 4)];
         assert_eq!(
             decide(three().into_iter().chain(others), &leader((NOW - 19, -1))),
             (10, vec![1, 4])
         );
+    }
+
+    #[test]
+    fn a_leader_that_begins_empty_leaves_the_copies_to_the_retention() {
+        let empty = |retention| {
+            let mut epochs = Epochs::default();
+            epochs.assign(4, 0);
+            Leader { epoch: 4, epochs, copied: 0, only_local_bytes: 0, ..leader(retention) }
+        };
+        assert_eq!(decide(three(), &empty((-1, -1))), (0, vec![]));
+        assert_eq!(decide(three(), &empty((NOW - 19, -1))), (0, vec![1]));
     }
 
     #[test]
