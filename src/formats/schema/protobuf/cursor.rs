@@ -166,6 +166,8 @@ impl<'a> Cursor<'a> {
         let mut path = Vec::new();
         while self.eat(b'.')? {
             self.count()?;
+            // The normal form nests a map for each name, also around an empty list, which has no element to check.
+            self.check_depth(path.len() + 1)?;
             if self.eat(b'(')? {
                 path.push(format!("({})", self.word()?));
                 self.require(b')')?;
@@ -193,11 +195,16 @@ impl<'a> Cursor<'a> {
         Ok(Literal::List(elements))
     }
 
-    fn element(&mut self, depth: usize) -> Result<Literal> {
-        self.count()?;
+    fn check_depth(&self, depth: usize) -> Result<()> {
         if depth > OPTION_DEPTH_MAX {
             return self.fail(&format!("the option is nested more than {OPTION_DEPTH_MAX} deep"));
         }
+        Ok(())
+    }
+
+    fn element(&mut self, depth: usize) -> Result<Literal> {
+        self.count()?;
+        self.check_depth(depth)?;
         match self.peek()? {
             Some(b'{') => self.map(b'}', depth + 1),
             Some(b'<') => self.map(b'>', depth + 1),

@@ -9,7 +9,7 @@ pub(super) mod progress;
 pub(super) mod rebalance;
 pub(super) mod roll;
 mod rolling;
-pub(super) mod takeover;
 pub(super) mod schemas;
+pub(super) mod takeover;
 pub(super) mod units;
 pub(super) mod why;

@@ -68,6 +68,13 @@ fn nesting_has_a_limit_in_texts_and_descriptors() {
 }
 
 #[test]
+fn the_path_of_an_option_has_a_limit_before_an_empty_list() {
+    let option = |depth| format!("option (confluent.file_meta){} = [];", ".a".repeat(depth));
+    assert_refused(parse_with(&option(60_000), &[]), "nested more than 32 deep");
+    assert!(parse(&option(32)).normalized().contains("file_meta"));
+}
+
+#[test]
 fn sizes_have_limits() {
     for text in
         [format!("// {}", "x".repeat(1 << 20)), format!("option a = [{}];", "1,".repeat(70_000))]
