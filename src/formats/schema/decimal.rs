@@ -84,7 +84,8 @@ impl fmt::Display for Decimal {
             return write!(formatter, "{sign}{first}{point}{rest}E{magnitude:+}");
         }
         let scale = self.exponent.unsigned_abs() as usize;
-        let padded = format!("{digits:0>width$}", width = scale + 1);
+        // A width in a format string panics beyond 65,535.
+        let padded = "0".repeat((scale + 1).saturating_sub(digits.len())) + digits.as_str();
         let (whole, fraction) = padded.split_at(padded.len() - scale);
         let point = if scale == 0 { "" } else { "." };
         write!(formatter, "{sign}{whole}{point}{fraction}")

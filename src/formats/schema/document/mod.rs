@@ -253,4 +253,11 @@ mod tests {
             assert!(read_schema(text, Comments::Allowed).is_err(), "{text}");
         }
     }
+
+    #[test]
+    fn a_very_long_fraction_is_an_error() {
+        let text = format!("1.{}", "0".repeat(70_000));
+        assert!(read_schema(&text, Comments::Refused).is_err());
+        assert!(read_payload(text.as_bytes()).is_err());
+    }
 }
