@@ -43,6 +43,9 @@ const TYPES: [(&str, &[&str], &[&str]); 7] = [
     ("null", &[], &[]),
 ];
 
+/// The values of all `enum`s and `const`s. A `$ref` may lead into such a value, so that each level repeats the next.
+const KEY_BYTES_MAX: usize = 32 << 20;
+
 type Loaded<T> = Result<T, SchemaError>;
 
 /// Returns the nodes, the root and the patterns.
@@ -60,6 +63,7 @@ pub(super) fn load(
         is_strict: strictness == Strictness::Strict,
         draft,
         depth: 0,
+        key_bytes: 0,
         nodes: Vec::new(),
         patterns: Patterns::default(),
         loaded: HashMap::new(),
@@ -83,6 +87,7 @@ struct Loader<'a> {
     is_strict: bool,
     draft: Draft,
     depth: usize,
+    key_bytes: usize,
     nodes: Vec<Node>,
     patterns: Patterns,
     /// By the address of their JSON.
@@ -215,14 +220,26 @@ impl<'a> Loader<'a> {
     }
 
     fn values(&mut self, json: &'a Json, parts: &mut Vec<Branch>) -> Loaded<()> {
-        let key = |value: &Json| key_of(&value.clone().into_value());
         if let Some(values) = self.get(json, "enum", "an array", Json::as_array)? {
-            parts.push(self.part("enum", Kind::Enum(values.iter().map(key).collect())));
+            let keys = values.iter().map(|value| self.key(value)).collect::<Loaded<_>>()?;
+            parts.push(self.part("enum", Kind::Enum(keys)));
         }
         if let Some(value) = json.get("const").filter(|_| self.draft != Draft::Four) {
-            parts.push(self.part("const", Kind::Const(key(value))));
+            let key = self.key(value)?;
+            parts.push(self.part("const", Kind::Const(key)));
         }
         Ok(())
+    }
+
+    fn key(&mut self, value: &Json) -> Loaded<String> {
+        let key = key_of(&value.clone().into_value());
+        self.key_bytes += key.len();
+        if self.key_bytes > KEY_BYTES_MAX {
+            return Err(SchemaError::too_large(
+                "the values of \"enum\" and \"const\" are too large",
+            ));
+        }
+        Ok(key)
     }
 
     fn combinations(&mut self, json: &'a Json, parts: &mut Vec<Branch>) -> Loaded<()> {

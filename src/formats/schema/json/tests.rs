@@ -285,3 +285,12 @@ fn a_pattern_that_explodes_costs_an_error() {
     let huge = parse(&json!({"pattern": "((a{1000}){1000}){1000}"}));
     assert!(validate(&huge, &json!("a")).unwrap_err().contains("too large"));
 }
+
+#[test]
+fn refs_into_a_constant_do_not_multiply_it() {
+    let nested = (0..50).fold(json!("a".repeat(900_000)), |inner, _| json!({"const": inner}));
+    let refs: Vec<_> =
+        (0..50).map(|depth| json!({"$ref": format!("#/a{}", "/const".repeat(depth))})).collect();
+    let error = parse_with(&json!({"a": nested, "allOf": refs}), &[]).map(drop).unwrap_err();
+    assert!(error.message.ends_with("are too large"), "{error}");
+}
