@@ -11,6 +11,8 @@ use crate::schema::misfit::short;
 /// A pattern is compiled with the first of these sizes that is enough, and pays for that.
 const SIZES: [usize; 3] = [32 << 10, 512 << 10, 8 << 20];
 const ALL_SIZES_MAX: usize = 64 << 20;
+/// The price of a wide class under `(?i)`. It takes little memory, but its compilation may visit all of Unicode.
+const FOLD_COST: usize = 256 << 10;
 const BACKTRACKS_MAX: usize = 20_000;
 /// The classes of a pattern take memory before its size is known.
 const SOURCE_BYTES_MAX: usize = 10_000;
@@ -63,9 +65,11 @@ impl Patterns {
     fn compile(&self, source: &str) -> Option<Box<Compiled>> {
         let source = (source.len() <= SOURCE_BYTES_MAX).then(|| translate(source))?;
         // Such a pattern is cut into pieces, each with an automaton of its own, and is matched by backtracking.
-        let pieces = backtracking_parts(&Expr::parse_tree(&source).ok()?.expr);
+        let tree = Expr::parse_tree(&source).ok()?;
+        let pieces = backtracking_parts(&tree.expr);
+        let folding = wide_folds(&tree.expr).saturating_mul(FOLD_COST);
         SIZES.into_iter().find_map(|size| {
-            let cost = size.saturating_mul(pieces.unwrap_or(1));
+            let cost = size.saturating_mul(pieces.unwrap_or(1)).saturating_add(folding);
             let pay = |spent: usize| spent.checked_add(cost).filter(|all| *all <= ALL_SIZES_MAX);
             self.spent.fetch_update(Ordering::Relaxed, Ordering::Relaxed, pay).ok()?;
             let mut builder = RegexBuilder::new(&source);
@@ -93,6 +97,19 @@ fn backtracking_parts(root: &Expr) -> Option<usize> {
         left.extend(expr.children_iter());
     }
     (!is_plain).then_some(count + 1)
+}
+
+/// The number of parts of classes that ignore case and may reach beyond ASCII: escapes, inner classes, other letters.
+fn wide_folds(root: &Expr) -> usize {
+    let (mut left, mut count) = (vec![root], 0);
+    while let Some(expr) = left.pop() {
+        if let Expr::Delegate { inner, casei: true } = expr {
+            let members = inner.strip_prefix('[').unwrap_or(inner.as_str());
+            count += members.matches(|c: char| c == '\\' || c == '[' || !c.is_ascii()).count();
+        }
+        left.extend(expr.children_iter());
+    }
+    count
 }
 
 /// Refuses only the mistakes that every dialect refuses. Java knows escapes that are unknown here.

@@ -294,3 +294,10 @@ fn refs_into_a_constant_do_not_multiply_it() {
     let error = parse_with(&json!({"a": nested, "allOf": refs}), &[]).map(drop).unwrap_err();
     assert!(error.message.ends_with("are too large"), "{error}");
 }
+
+#[test]
+fn wide_classes_that_ignore_case_are_counted() {
+    let with = |class: &str| parse(&json!({"pattern": format!("(?i){}", class.repeat(300))}));
+    assert!(validate(&with(r"\p{L}{0}"), &json!("a")).unwrap_err().contains("too large"));
+    assert_eq!(validate(&with("[a-z]"), &json!("A".repeat(300))), Ok(()));
+}
