@@ -31,6 +31,8 @@ const REFERENCED_BYTES_MAX: usize = 16 << 20;
 /// How many parsed schemas a cache keeps, and the size of all their texts.
 const CACHED_MAX: usize = 512;
 const CACHED_BYTES_MAX: usize = 4 << 20;
+/// The memory that they may take on top of that while they are used.
+const GROWN_BYTES_MAX: usize = 256 << 20;
 
 /// The way to a registry.
 pub trait Source {
@@ -177,7 +179,11 @@ pub struct Cache(Arc<Mutex<HashMap<Texts, Arc<Schema>>>>);
 
 impl Cache {
     fn get(&self, texts: &Texts) -> Option<Arc<Schema>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(texts).cloned()
+        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if known.values().map(|schema| schema.grown_bytes()).sum::<usize>() > GROWN_BYTES_MAX {
+            known.clear();
+        }
+        known.get(texts).cloned()
     }
 
     fn insert(&self, texts: Texts, schema: Arc<Schema>) {

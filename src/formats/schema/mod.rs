@@ -247,6 +247,14 @@ impl Schema {
         }
     }
 
+    /// The most memory that it has taken since it was parsed. A short pattern can become a large automaton.
+    pub(crate) fn grown_bytes(&self) -> usize {
+        match &self.0 {
+            Parsed::Json(schema) => schema.grown_bytes(),
+            _ => 0,
+        }
+    }
+
     /// The indexes of a message of Protobuf.
     pub(crate) fn message_indexes(&self, full_name: &str) -> Option<Vec<i32>> {
         match &self.0 {

@@ -77,6 +77,10 @@ impl JsonSchema {
         json.print(Fractions::Exact)
     }
 
+    pub(super) fn grown_bytes(&self) -> usize {
+        self.patterns.spent()
+    }
+
     pub(super) fn record_name(&self) -> Option<String> {
         self.title.clone()
     }

@@ -45,6 +45,11 @@ impl Patterns {
         &self.all[id].0
     }
 
+    /// The part of the budget that compiled patterns have taken.
+    pub(super) fn spent(&self) -> usize {
+        self.spent.load(Ordering::Relaxed)
+    }
+
     /// Whether the pattern is found in the text. `spend` is asked first, and may forbid the work.
     pub(super) fn finds(
         &self,
