@@ -108,3 +108,10 @@ fn foreign_ids_and_schemas_with_rules_write_nothing() {
     assert!(says(Choice::Version(1)).starts_with("the schema has the rule \"encrypt\""));
     assert_eq!(says(Choice::Id(7)), "the schema 7 is no version of t-value");
 }
+
+#[test]
+fn a_given_schema_is_no_larger_than_a_new_one() {
+    let described = json!({"schema": format!("\"int\"{}", " ".repeat(1 << 20))});
+    let choice = Choice::Given { described, registers: true, normalizes: false };
+    assert_eq!(writer(&catalog(&[]), &choice).expect_err("it is too large").status, 422);
+}

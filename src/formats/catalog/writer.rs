@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::{Catalog, Part, Refusal, Source, escaped};
 use crate::schema::framing::{SchemaId, write_prefix};
-use crate::schema::{Format, Schema};
+use crate::schema::{Format, Schema, TEXT_BYTES_MAX};
 
 /// The subject of a schema.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -105,7 +105,15 @@ impl<S: Source> Catalog<S> {
                 let target = format!("/subjects/{}/versions/{number}", escaped(&named.clone()?));
                 self.source.call("GET", &target, None).await?
             }
-            Choice::Given { described, .. } => described.clone(),
+            Choice::Given { described, .. } => {
+                // It is parsed before the registry has seen it, or the rights of its user.
+                if described["schema"].as_str().is_some_and(|text| text.len() >= TEXT_BYTES_MAX) {
+                    return Err(Refusal::invalid(format!(
+                        "the text of a schema must have less than {TEXT_BYTES_MAX} bytes"
+                    )));
+                }
+                described.clone()
+            }
         };
         let schema = self.parse(&described, context).await?;
         let indexes = match message {
