@@ -364,7 +364,9 @@ impl Lane {
         };
         let (code, may_pass) = (error.code(), is_transient(&error));
         let failure = Failure::from(error);
-        if may_pass || self.doubt.is_some() {
+        // It may have been written. The next batch under its sequence number would be confirmed, and dropped.
+        let is_unclear = matches!(code, None | Some(ErrorCode::UnknownServerError));
+        if may_pass || is_unclear || self.doubt.is_some() {
             self.batches.push_front(batch);
             self.doubt = Some(failure.clone());
             if !may_pass {
@@ -479,5 +481,11 @@ mod tests {
         assert!(outcomes.iter().all(|outcome| matches!(outcome, Some(Err(_)))));
         let (lane, _) = after(&[(ErrorCode::UnknownProducerId, None)]);
         assert_eq!((lane.batches.len(), lane.sequence), (1, None));
+    }
+
+    #[test]
+    fn a_sequence_ends_with_an_error_of_unknown_kind() {
+        let (lane, outcomes) = after(&[(ErrorCode::UnknownServerError, None)]);
+        assert_eq!((lane.sequence, outcomes), (None, vec![Some(Err(50002)); 4]));
     }
 }
