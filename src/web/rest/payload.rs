@@ -1,11 +1,13 @@
-//! Keys and values as they stand in JSON, and their bytes in a record. Pure.
+//! Keys and values as they stand in JSON, and their bytes in a record.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use base64::Engine;
 use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use serde_json::value::RawValue;
+use tokio::time::Instant;
 
 use super::failure::Failure;
 use crate::catalog::{Part, Writer};
@@ -18,6 +20,37 @@ pub(super) const BASE64: GeneralPurpose = GeneralPurpose::new(
 );
 /// The size of the records of one call. With the defaults of a schema they can be far larger than their JSON.
 const ENCODED_BYTES_MAX: usize = 16 << 20;
+/// How long they may take. A schema bounds only the work for each, and the end of a call does not stop its thread.
+const ENCODING_MAX: Duration = Duration::from_secs(20);
+/// The number of values in a key or a value with a schema. Each takes about a hundred bytes while it is encoded.
+const VALUES_MAX: usize = 500_000;
+
+/// The size and the time that the records of one call have taken.
+pub(super) struct Effort {
+    bytes: usize,
+    end: Instant,
+}
+
+impl Effort {
+    pub(super) fn begin() -> Self {
+        Self { bytes: 0, end: Instant::now() + ENCODING_MAX }
+    }
+
+    /// Whether another record may follow.
+    fn check(&self) -> Result<(), Failure> {
+        if self.bytes > ENCODED_BYTES_MAX {
+            let limit = ENCODED_BYTES_MAX >> 20;
+            return Err(Failure::new(413, format!("The records of a call may have {limit} MiB.")));
+        }
+        if Instant::now() >= self.end {
+            return Err(Failure::new(
+                413,
+                "The records take too long to encode. Send fewer at a time.",
+            ));
+        }
+        Ok(())
+    }
+}
 
 /// The form of a key or a value in JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,20 +123,15 @@ impl Encoder {
         }
     }
 
-    /// The bytes for `json`; none for null, in every form. `total` sums up the sizes of one call.
+    /// The bytes for `json`; none for null, in every form.
     pub(super) fn encode(
         &self,
         part: Part,
         json: Option<&RawValue>,
-        total: &mut usize,
+        effort: &mut Effort,
     ) -> Result<Option<Vec<u8>>, Failure> {
         let Some(json) = json.map(RawValue::get) else { return Ok(None) };
-        if *total > ENCODED_BYTES_MAX {
-            return Err(Failure::new(
-                413,
-                format!("The records of a call may have {} MiB.", ENCODED_BYTES_MAX >> 20),
-            ));
-        }
+        effort.check()?;
         let wrong = |why: &str| Failure::wrong(format!("The {} {why}", part.name()));
         let text = || serde_json::from_str::<String>(json).ok();
         let bytes = match self {
@@ -121,11 +149,18 @@ impl Encoder {
                     format!("A {part} needs {part}_schema or {part}_schema_id."),
                 ));
             }
+            Self::Schema(_) if values_in(json) > VALUES_MAX => {
+                let part = part.name();
+                return Err(Failure::new(
+                    413,
+                    format!("The {part} has more than {VALUES_MAX} values."),
+                ));
+            }
             Self::Schema(writer) => writer
                 .encode(json.as_bytes())
                 .map_err(|why| wrong(&format!("does not fit its schema: {why}")))?,
         };
-        *total += bytes.len();
+        effort.bytes += bytes.len();
         Ok(Some(bytes))
     }
 }
@@ -155,6 +190,12 @@ fn compact(json: &str) -> Vec<u8> {
     json.bytes().filter(|byte| quoting.covers(*byte) || !byte.is_ascii_whitespace()).collect()
 }
 
+/// About the number of values in JSON.
+fn values_in(json: &str) -> usize {
+    let mut quoting = Quoting::default();
+    json.bytes().filter(|byte| !quoting.covers(*byte) && b",[{".contains(byte)).count()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -162,7 +203,7 @@ mod tests {
     fn encode(form: Embedded, json: &str) -> Result<Option<String>, u32> {
         let json: Option<&RawValue> = serde_json::from_str(json).expect("it is JSON");
         let bytes = Encoder::Plain(form)
-            .encode(Part::Value, json, &mut 0)
+            .encode(Part::Value, json, &mut Effort::begin())
             .map_err(|failure| failure.code)?;
         Ok(bytes.map(|bytes| String::from_utf8(bytes).expect("it is text")))
     }
@@ -184,5 +225,13 @@ mod tests {
         );
         assert_eq!(encode(Embedded::Schema(Format::Avro), "1"), Err(42202));
         assert!(FORMS.iter().all(|(form, ..)| encode(*form, "null") == Ok(None)));
+    }
+
+    #[test]
+    fn values_and_time_are_counted() {
+        assert_eq!(values_in(r#"{"a":[1,2],"b":",[{"}"#), 4);
+        assert_eq!(Effort::begin().check(), Ok(()));
+        let late = Effort { bytes: 0, end: Instant::now() };
+        assert_eq!(late.check().map_err(|failure| failure.code), Err(413));
     }
 }

@@ -11,7 +11,7 @@ use crate::catalog::{Choice, Naming, Part, Source as _};
 use crate::local_registry::Schemas;
 use crate::rest::call::{Answer, Call};
 use crate::rest::failure::Failure;
-use crate::rest::payload::{Embedded, Encoder};
+use crate::rest::payload::{Effort, Embedded, Encoder};
 use crate::rest::producer::{Outgoing, Target, Written};
 use crate::rest::room::Few;
 use crate::types::{Millis, PartitionId};
@@ -118,15 +118,15 @@ fn encode(
     partition: Option<PartitionId>,
     timestamp: Millis,
 ) -> Result<Vec<Outgoing>, Failure> {
-    let mut total = 0;
+    let mut effort = Effort::begin();
     let encoded = (1..).zip(records).map(|(number, record): (usize, _)| {
         let named = |it: Failure| Failure::new(it.code, format!("Record {number}: {}", it.message));
         Ok(Outgoing {
             partition: record.partition.or(partition),
             timestamp,
-            key: keys.encode(Part::Key, record.key.as_deref(), &mut total).map_err(named)?,
+            key: keys.encode(Part::Key, record.key.as_deref(), &mut effort).map_err(named)?,
             value: values
-                .encode(Part::Value, record.value.as_deref(), &mut total)
+                .encode(Part::Value, record.value.as_deref(), &mut effort)
                 .map_err(named)?,
             headers: Vec::new(),
         })

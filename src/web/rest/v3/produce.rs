@@ -23,7 +23,7 @@ use crate::http::Upload;
 use crate::local_registry::Schemas;
 use crate::rest::call::{Answer, Call, STREAM_MAX, from_json, no_body};
 use crate::rest::failure::Failure;
-use crate::rest::payload::{BASE64, Embedded, Encoder};
+use crate::rest::payload::{BASE64, Effort, Embedded, Encoder};
 use crate::rest::producer::{Outgoing, Target, Written};
 use crate::rest::room::{self, BODY_MAX, Few, Room};
 use crate::rest::time::{self, Time};
@@ -252,8 +252,8 @@ async fn write(
     }
     let now = shared.clock.now();
     let encoding = move || {
-        let mut total = 0;
-        prepared.into_iter().map(|prepared| encode(prepared?, now, &mut total)).collect::<Vec<_>>()
+        let mut effort = Effort::begin();
+        prepared.into_iter().map(|prepared| encode(prepared?, now, &mut effort)).collect::<Vec<_>>()
     };
     let mut outgoing = Vec::new();
     let encoded = encoders.schemas.source.compute(encoding).await?.into_iter().map(|encoded| {
@@ -347,7 +347,7 @@ impl Encoders<'_> {
 fn encode(
     (record, encoders): Prepared,
     now: Millis,
-    total: &mut usize,
+    effort: &mut Effort,
 ) -> Result<(Outgoing, Vec<(Part, Value)>), Failure> {
     let headers = record.headers.into_iter().flat_map(|all| all.0).map(|Header { name, value }| {
         let value = value.map(|value| BASE64.decode(value)).transpose();
@@ -359,7 +359,7 @@ fn encode(
         [(Part::Key, record.key), (Part::Value, record.value)].into_iter().enumerate()
     {
         let (Some(encoder), Some(data)) = (&encoders[at], data) else { continue };
-        bytes[at] = encoder.encode(part, data.data.as_deref(), total)?;
+        bytes[at] = encoder.encode(part, data.data.as_deref(), effort)?;
         let mut about = json!({"type": encoder.form().names().0, "size": bytes[at].as_ref().map_or(0, Vec::len)});
         if let Some(writer) = encoder.writer() {
             about["subject"] = writer.subject.as_str().into();
