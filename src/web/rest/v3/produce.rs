@@ -36,6 +36,8 @@ const GROUP_BYTES: usize = 1 << 20;
 const LINGER: Duration = Duration::from_millis(2);
 /// How many groups of answers wait for a client that is still sending.
 const GROUPS_AHEAD: usize = 16;
+/// The most bytes of these answers. Errors can be far longer than their records.
+const AHEAD_BYTES_MAX: usize = 4 << 20;
 /// How long a stream may be silent between two records.
 const SILENCE_MAX: Duration = Duration::from_secs(300);
 /// The longest id of an entry in a batch.
@@ -150,6 +152,8 @@ struct Group {
 
 impl Stream {
     async fn run(mut self, mut group: Group, pieces: mpsc::Sender<Vec<u8>>) {
+        // The answers since the client last had taken all, and their memory.
+        let (mut ahead, mut room) = (0, self.shared.rooms.empty());
         loop {
             let count = group.objects.len();
             let records = group.objects.drain(..).map(|object| from_json(&object)).collect();
@@ -173,13 +177,24 @@ impl Stream {
                 Err(failure) => format!("{}\r\n", failure.to_json()),
             });
             let text: String = lines.collect();
-            if text.is_empty()
-                || pieces.send(text.into_bytes()).await.is_err()
-                || group.end.is_some()
-            {
+            let has_ended = group.end.is_some();
+            drop(group);
+            if pieces.capacity() == GROUPS_AHEAD {
+                (ahead, room) = (0, self.shared.rooms.empty());
+            }
+            ahead += text.len();
+            let has_room = ahead <= AHEAD_BYTES_MAX && room.grow_to(ahead).is_ok();
+            if !text.is_empty() && pieces.send(text.into_bytes()).await.is_err() {
                 return;
             }
-            drop(group);
+            if has_ended || !has_room {
+                // All places are free when the client has taken all answers.
+                let is_taken = pieces.reserve_many(GROUPS_AHEAD).await.is_ok();
+                if has_ended || !is_taken {
+                    return;
+                }
+                (ahead, room) = (0, self.shared.rooms.empty());
+            }
             group = self.group(SILENCE_MAX).await;
         }
     }
