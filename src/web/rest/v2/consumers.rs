@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeSet, HashMap};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -48,6 +49,8 @@ struct Handle {
     orders: mpsc::Sender<(Order, Reply)>,
     form: Embedded,
     wait_ms: u64,
+    /// The address of its creation. All its requests have the rights of that one.
+    address: IpAddr,
 }
 
 /// The instances of this broker.
@@ -185,7 +188,7 @@ pub(super) async fn create(call: &Call<'_>, group: &str) -> Result<Answer, Failu
     };
     let (orders, mailbox) = mpsc::channel(ORDERS_MAX);
     actix_rt::spawn(Box::pin(instance.run(mailbox, instances.life, place)));
-    open.insert(key, Handle { orders, form, wait_ms });
+    open.insert(key, Handle { orders, form, wait_ms, address: call.caller.address });
     let address =
         format!("{}/consumers/{}/instances/{}", call.base_url, escaped(group), escaped(&name));
     Ok(json!({"instance_id": name, "base_uri": address}).into())
@@ -198,6 +201,13 @@ fn unknown() -> Failure {
     )
 }
 
+/// Whether an ACL for the user names a host. Other users may change their address, as behind a proxy.
+fn rights_differ_by_host(call: &Call<'_>) -> bool {
+    let (image, user) = (call.shared.registry.context().image(), call.caller.principal.as_str());
+    let mut acls = image.acls.by_id().values();
+    acls.any(|acl| acl.host != "*" && (acl.principal == user || acl.principal == "User:*"))
+}
+
 pub(super) async fn route(
     call: &Call<'_>,
     group: &str,
@@ -206,6 +216,12 @@ pub(super) async fn route(
 ) -> Result<Answer, Failure> {
     let (instances, key) = (&call.shared.instances, key(call, group, name));
     let handle = instances.open.borrow().get(&key).cloned().ok_or_else(unknown)?;
+    if handle.address != call.caller.address && rights_differ_by_host(call) {
+        return Err(Failure::new(
+            Failure::DENIED,
+            "ACLs of this user name hosts, so an instance serves only the address that has made it.",
+        ));
+    }
     if call.body.len() > BODY_BYTES_MAX {
         return Err(Failure::new(
             413,
