@@ -371,6 +371,9 @@ struct Offsets {
 
 /// A commit names the last record that is done with. Kafka keeps the offset of the next one.
 fn commits(asked: Offsets) -> Result<Option<Vec<(TopicPartition, Offset, String)>>, Failure> {
+    if asked.timestamps.is_some() {
+        return Err(Failure::wrong("A commit takes offsets, not timestamps."));
+    }
     let commit = |place: Place| {
         Ok((place.named(), place.offset(-1)? + 1, place.metadata.unwrap_or_default()))
     };
@@ -389,4 +392,15 @@ fn positions(asked: Offsets) -> Result<Vec<(TopicPartition, Start)>, Failure> {
         Ok((place.named(), Start::Time(place.timestamp.ok_or_else(missing)?.0)))
     });
     offsets.chain(times).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn timestamps_commit_nothing() {
+        let asked = Offsets { offsets: None, timestamps: Some(Few(Vec::new())) };
+        assert_eq!(commits(asked).map_err(|failure| failure.code), Err(400));
+    }
 }
