@@ -11,6 +11,9 @@ use crate::wire::messages::describe_groups::{DescribeGroupsRequest, DescribedGro
 use crate::wire::messages::list_groups::{ListGroupsRequest, ListedGroup};
 use crate::wire::stored::consumer_protocol::ConsumerProtocolAssignment;
 
+/// The longest name of a topic.
+const TOPIC_BYTES_MAX: usize = 249;
+
 /// The groups of each broker, which is their coordinator.
 pub(crate) async fn listed(
     cluster: &mut Cluster,
@@ -77,7 +80,9 @@ fn classic_member(member: DescribedGroupMember) -> Member {
     // Members of other protocols than the consumers' have assignments that only they can read.
     let assigned = ConsumerProtocolAssignment::decode_versioned(member.member_assignment);
     let assigned = assigned.map(|(assignment, _)| assignment.assigned_partitions);
-    let each = assigned.unwrap_or_default().into_iter().flat_map(|topic| {
+    // A client has written these names, and each partition gets a copy.
+    let topics = assigned.unwrap_or_default().into_iter();
+    let each = topics.filter(|topic| topic.topic.len() <= TOPIC_BYTES_MAX).flat_map(|topic| {
         let name = topic.topic;
         topic.partitions.into_iter().map(move |one| TopicPartition::new(name.clone(), one))
     });
