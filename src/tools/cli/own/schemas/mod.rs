@@ -138,6 +138,10 @@ impl Run<'_> {
         {
             return Err(Failure::misread(format!("--{option} is for {}", command::list(*owners))));
         }
+        // A script's unset variable must not turn a change of one subject into one of the whole registry.
+        if name != "list" && words.contains(&"") {
+            return Err(Failure::misread("an argument is empty"));
+        }
         let word = |at: usize| words.get(at).copied();
         match words[..] {
             ["list"] | ["list", _] => self.list(word(1)).await,
