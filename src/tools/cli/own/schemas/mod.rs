@@ -55,7 +55,10 @@ struct Run<'a> {
 
 impl From<Refusal> for Failure {
     fn from(refusal: Refusal) -> Self {
-        Self { code: if refusal.status == 0 { UNANSWERED } else { FAILED }, why: refusal.message }
+        Self {
+            code: if refusal.status == 0 { UNANSWERED } else { FAILED },
+            why: harmless(&refusal.message),
+        }
     }
 }
 
