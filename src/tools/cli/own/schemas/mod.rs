@@ -55,7 +55,10 @@ struct Run<'a> {
 
 impl From<Refusal> for Failure {
     fn from(refusal: Refusal) -> Self {
-        Self { code: if refusal.status == 0 { UNANSWERED } else { FAILED }, why: refusal.message }
+        Self {
+            code: if refusal.status == 0 { UNANSWERED } else { FAILED },
+            why: harmless(&refusal.message),
+        }
     }
 }
 
@@ -137,6 +140,10 @@ impl Run<'_> {
             .find(|(option, owners)| self.parsed.has(option) && !owners.contains(&name))
         {
             return Err(Failure::misread(format!("--{option} is for {}", command::list(*owners))));
+        }
+        // A script's unset variable must not turn a change of one subject into one of the whole registry.
+        if name != "list" && words.contains(&"") {
+            return Err(Failure::misread("an argument is empty"));
         }
         let word = |at: usize| words.get(at).copied();
         match words[..] {
