@@ -35,6 +35,7 @@ mod io_threads;
 mod known_names;
 mod listeners_actor;
 mod notify;
+mod opening;
 mod parts;
 mod redirection;
 mod share_state;

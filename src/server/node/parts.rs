@@ -4,7 +4,6 @@
 //! factory of an actor takes clones of them, so that each of its lives begins with the same parts.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,11 +16,10 @@ use super::binding::{Bound, bind, bind_metrics};
 use super::connection_bounds::connection_bounds;
 use super::connections::Routes;
 use super::console::Console;
-use super::format::misread;
 use super::gateway::Gateway;
 use super::listeners_actor::Listeners;
 use super::tiering::{Opened, TieringParts};
-use super::{connections, io_threads, share_state, wiring};
+use super::{connections, io_threads, opening, share_state, wiring};
 use crate::api::authorize;
 use crate::api::context::{Context, ListenerKind};
 use crate::api::schemas;
@@ -35,15 +33,13 @@ use crate::broker::publisher_actor::{self, Publisher, PublisherSpec};
 use crate::broker::registrar_actor::RegistrarActor;
 use crate::client::traffic::Traffic;
 use crate::clock::Clock;
-use crate::config::{Config, NO_MASTER_KEYS, master_key};
+use crate::config::Config;
 use crate::controller;
 use crate::coordinator::broker_batches::BrokerBatches;
 use crate::coordinator::manager_actor::ShardManager;
 use crate::coordinator::shards::Shards;
-use crate::encryption::{KeyFile, MasterKeys};
 use crate::error::Error;
 use crate::group::machine::GroupMachine;
-use crate::log::cache::Limits;
 use crate::log::files::Files;
 use crate::log::files::disk::Disk;
 use crate::log::manager::LogManager;
@@ -67,7 +63,7 @@ use crate::supervision::{Child, Handle, StatusTree};
 use crate::transaction::machine::TransactionMachine;
 use crate::transaction::marker_actor::MarkerSender;
 use crate::transport::{Admission, Transport};
-use crate::types::{METADATA_TOPIC, TopicPartition, Uuid};
+use crate::types::Uuid;
 
 /// The mailbox of an actor that receives every image.
 const MAILBOX: usize = 4096;
@@ -157,7 +153,7 @@ impl NodeParts {
     pub(super) fn prepare(config: Config, environment: Environment) -> Result<Self, Error> {
         let Environment { files, clock, transport, threads, store } = environment;
         let config = Arc::new(config);
-        let (logs, cluster_id, directory_ids) = directories(&config, files.clone())?;
+        let (logs, cluster_id, directory_ids) = opening::directories(&config, files.clone())?;
         let remote = Opened::new(&config, &files, &clock, store)?;
         let bootstrap = bootstrap(&config, &logs)?;
         let routes = Routes::new(&config, &transport)?;
@@ -505,116 +501,6 @@ fn context(
             quorum,
         }
     })
-}
-
-/// The limits on open files of logs. Raises the process's limit on descriptors as far as the system allows, as Java
-/// does, and leaves most of them to connections.
-fn limits() -> Limits {
-    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-    let limit = getrlimit(Resource::Nofile);
-    // If that is refused, the limit stays as it was.
-    let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
-    let allowed = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
-    let usual = Limits::default();
-    let files_max =
-        usize::try_from(allowed / 4).map_or(usual.files_max, |a| a.min(usual.files_max));
-    Limits { files_max, ..usual }
-}
-
-fn log_dirs(config: &Config) -> Vec<PathBuf> {
-    let mut dirs = config.log_dirs();
-    let metadata = config.metadata_log_dir();
-    if !dirs.contains(&metadata) {
-        dirs.push(metadata);
-    }
-    dirs
-}
-
-/// Opens the log directories and checks that they belong to this node. Returns them with the cluster's id and their own
-/// ids.
-fn directories(
-    config: &Config,
-    files: Arc<dyn Files>,
-) -> Result<(Arc<LogManager>, String, Vec<Uuid>), Error> {
-    let log_dirs = log_dirs(config);
-    // Before the directories are made: an empty one would stand in the way of the advice.
-    if let Some(advice) = log_dirs.iter().find_map(|dir| misread::advice(&*files, dir)) {
-        return Err(Error::Config(advice));
-    }
-    let mut logs = LogManager::open(files, &log_dirs, limits())?;
-    identity(config, &logs)?;
-    logs.name_dirs()?;
-    let logs = logs.with_master_keys(master_keys(config)?);
-    let (cluster_id, directory_ids) = identity(config, &logs)?;
-    Ok((Arc::new(logs), cluster_id, directory_ids))
-}
-
-/// The master keys for encrypted topics.
-fn master_keys(config: &Config) -> Result<MasterKeys, Error> {
-    let path = Path::new(config.encryption_keys_location());
-    if path.as_os_str().is_empty() {
-        return match master_key(config.log_encryption_key()).filter(|_| config.is_broker()) {
-            Some(_) => Err(Error::Config(NO_MASTER_KEYS.to_owned())),
-            None => Ok(MasterKeys::default()),
-        };
-    }
-    if log_dirs(config).iter().any(|dir| path.starts_with(dir)) {
-        tracing::warn!(path = %path.display(), "a copy of the log directory has the master keys: move them elsewhere");
-    }
-    let keys = KeyFile::open(path);
-    let keys = keys.map_err(|why| Error::Config(format!("encryption.keys.location: {why}")))?;
-    Ok(MasterKeys::of(Arc::new(keys)))
-}
-
-/// The cluster's id and the ids of the directories, as `storage format` has written them.
-fn identity(config: &Config, logs: &LogManager) -> Result<(String, Vec<Uuid>), Error> {
-    let mut cluster_id: Option<String> = None;
-    let mut directory_ids = Vec::new();
-    for dir in logs.dirs().iter().filter(|dir| !dir.is_offline()) {
-        let path = dir.path().display();
-        let metadata_dir = config.metadata_log_dir();
-        let metadata_log = dir.path().join(TopicPartition::new(METADATA_TOPIC, 0).to_string());
-        if dir.path() != metadata_dir && logs.files().list(&metadata_log).is_ok() {
-            // A new metadata log in the configured directory would lose all topics.
-            return Err(Error::Config(format!(
-                "Found unexpected metadata location in data directory `{}` (the configured metadata directory is \
-                 {}).",
-                metadata_log.display(),
-                metadata_dir.display()
-            )));
-        }
-        let Some(properties) = dir.properties() else {
-            return Err(Error::Config(format!(
-                "No `meta.properties` found in {path} (is its disk mounted? If it is new, run `vltava storage format`)"
-            )));
-        };
-        let (found, wanted) = (properties.node_id.unwrap_or(crate::types::NONE), config.node_id());
-        if found != wanted {
-            return Err(Error::Config(format!(
-                "{path} belongs to node {found}, and this is node {wanted}"
-            )));
-        }
-        let id = properties.cluster_id.clone().unwrap_or_default();
-        match &cluster_id {
-            Some(other) if *other != id => {
-                return Err(Error::Config(format!(
-                    "{path} belongs to cluster {id}, others to cluster {other}"
-                )));
-            }
-            _ => cluster_id = Some(id),
-        }
-        let directory_id = properties.directory_id.unwrap_or(Uuid::ZERO);
-        if directory_id != Uuid::ZERO && directory_ids.contains(&directory_id) {
-            return Err(Error::Config(format!(
-                "{path} has the directory id {directory_id}, as has another of the log directories: is it a copy of it, \
-                 or a second way to it?"
-            )));
-        }
-        directory_ids.push(directory_id);
-    }
-    let cluster_id =
-        cluster_id.ok_or_else(|| Error::Config("there is no usable log directory".to_owned()))?;
-    Ok((cluster_id, directory_ids))
 }
 
 /// The first records of a new cluster's log, in the versions of its metadata version.
