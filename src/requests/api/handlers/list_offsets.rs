@@ -23,6 +23,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::api::context::Call;
+use crate::api::schemas::topic::CLIENT_PREFIX;
 use crate::api::{deadline, isolation, permissions};
 use crate::coordinator::together::together;
 use crate::error::ErrorCode;
@@ -183,6 +184,11 @@ async fn find(
     match replica_id {
         DEBUGGER => replica.check_epoch(wanted.current_leader_epoch)?,
         _ => replica.check_leader(wanted.current_leader_epoch)?,
+    }
+    // A registry says "not found" when it has read to this end, which a former leader does not know.
+    let is_registry = call.client_id.as_deref().is_some_and(|id| id.starts_with(CLIENT_PREFIX));
+    if is_registry && !replica.still_leads().await {
+        return Err(ErrorCode::NotLeaderOrFollower);
     }
     let from_client = replica_id == CONSUMER;
     if from_client && !read_committed && wanted.timestamp == LATEST {

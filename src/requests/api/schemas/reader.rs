@@ -202,6 +202,10 @@ async fn offset(
         let replica = context.replica(&place.id)?;
         replica.check_leader(place.epoch)?;
         let view = replica.view().await?;
+        // A former leader lacks the changes of its successor.
+        if timestamp != EARLIEST && !replica.still_leads().await {
+            return Err(ErrorCode::NotLeaderOrFollower.into());
+        }
         return match timestamp {
             EARLIEST => Ok(view.log_start_offset()),
             _ if replica.knows_committed() => Ok(view.high_watermark()),

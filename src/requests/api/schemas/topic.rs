@@ -13,6 +13,8 @@ use crate::metadata::topics::TopicImage;
 use crate::types::{LeaderEpoch, NodeId, TopicIdPartition, host_port};
 use crate::wire::messages::create_topics::CreateTopicsRequest;
 
+/// The start of the client ids with which brokers ask the leader of the topic.
+pub(in crate::api) const CLIENT_PREFIX: &str = "vltava-schemas-";
 /// The version of the CreateTopics request, and its time limit in ms.
 const CREATE: (i16, i32) = (7, 5_000);
 
@@ -85,7 +87,7 @@ pub(super) fn address_of(context: &Context, broker: NodeId) -> Option<String> {
 /// Connections to leaders. A broker answers one request of a connection at a time, so each purpose has its own.
 pub(super) fn pool(context: &Context) -> Pool {
     Pool::new(Settings {
-        client_id: format!("schemas-{}", context.node_id),
+        client_id: format!("{CLIENT_PREFIX}{}", context.node_id),
         connect_timeout_ms: 2_000,
         request_timeout_ms: 15_000,
         in_flight_max: 16,
