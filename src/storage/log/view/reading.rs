@@ -288,7 +288,11 @@ fn aborted_in<E>(
         // An index may be lost. The search for that is too costly where the reader has met no transaction, and in the
         // active segment, from which all consumers read at once after a start.
         let is_read = segment.base_offset() < to_offset && segment.verified().has_transactions();
-        let may_end_one = at > first && segments[at - 1].leaves_open_below(to_offset);
+        let may_end_one = match at > first {
+            true => segments[at - 1].leaves_open_below(to_offset),
+            // The records came from remote storage.
+            false => segment.base_offset() >= to_offset,
+        };
         if (is_read || may_end_one) && at + 1 < segments.len() {
             segment.suspect_no_file();
         }
