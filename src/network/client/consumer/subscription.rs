@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use super::member::Member;
 use super::settings::Subject;
 use super::{Consumer, ConsumerError, Event};
+use crate::blocking::spawn_blocking;
 use crate::client::ClientError;
 use crate::error::ErrorCode;
 use crate::java::Pattern;
@@ -22,6 +23,22 @@ const INCOMPLETE_REFRESH: Duration = Duration::from_millis(500);
 pub(super) struct Found {
     pub(super) topics: Vec<String>,
     partitions: Vec<TopicPartition>,
+}
+
+/// The topics whose names match the pattern `text`, among partitions that are in order.
+fn matching(text: &str, all: &[TopicPartition]) -> Result<Found, ConsumerError> {
+    let invalid = || ConsumerError::Pattern(format!("{text} is an invalid regex."));
+    let (pattern, mut found) = (Pattern::new(text).ok_or_else(invalid)?, Found::default());
+    for partitions in all.chunk_by(|one, other| one.topic == other.topic) {
+        let topic = &partitions[0].topic;
+        let slow =
+            || ConsumerError::Pattern(format!("{text} takes too long to match the topic {topic}."));
+        if pattern.matches(topic).ok_or_else(slow)? {
+            found.topics.push(topic.clone());
+            found.partitions.extend_from_slice(partitions);
+        }
+    }
+    Ok(found)
 }
 
 impl Consumer {
@@ -94,23 +111,11 @@ impl Consumer {
                 Found { topics, partitions }
             }
             Subject::Include(text) => {
-                let invalid = || ConsumerError::Pattern(format!("{text} is an invalid regex."));
-                let pattern = Pattern::new(&text).ok_or_else(invalid)?;
-                let mut partitions = Vec::new();
-                for place in self.partitions_of(None).await? {
-                    let topic = &place.topic;
-                    let slow = || {
-                        ConsumerError::Pattern(format!(
-                            "{text} takes too long to match the topic {topic}."
-                        ))
-                    };
-                    if pattern.matches(topic).ok_or_else(slow)? {
-                        partitions.push(place);
-                    }
-                }
-                let mut topics: Vec<_> = partitions.iter().map(|p| p.topic.clone()).collect();
-                topics.dedup();
-                Found { topics, partitions }
+                let all = self.partitions_of(None).await?;
+                // A pattern may be slow, and the consumers of HTTP clients share a thread.
+                let failed =
+                    |_| ConsumerError::Pattern("The pattern cannot be matched.".to_owned());
+                spawn_blocking(move || matching(&text, &all)).await.map_err(failed)??
             }
         };
         let leads = |place: &TopicPartition| self.cluster.leader(&place.topic, place.partition);
