@@ -65,7 +65,7 @@ impl Registry {
     }
 
     fn code(&mut self, line: &str) -> Value {
-        self.ask(line)["error_code"].take()
+        self.ask(line)["error_code"].clone()
     }
 
     fn register(&mut self, subject: &str, body: &Value) -> Value {

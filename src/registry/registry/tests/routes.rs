@@ -168,8 +168,8 @@ fn nothing_is_told_of_the_subjects_of_others() {
     let mut registry = Registry::default();
     registry.register("Secret", &record("Secret", &[]));
     registry.owns = "my";
-    assert_eq!(registry.register("mine", &record("A", &[]))["id"], 2);
-    assert_eq!(registry.ask("GET /subjects"), json!(["mine"]));
+    assert_eq!(registry.register("my-a", &record("A", &[]))["id"], 2);
+    assert_eq!(registry.ask("GET /subjects"), json!(["my-a"]));
     assert_eq!(registry.ask("GET /schemas").as_array().unwrap().len(), 1);
     assert!(!registry.ask("GET /schemas/ids/1").to_string().contains("Secret"));
     for line in [
