@@ -14,13 +14,17 @@ use tracing_subscriber::{EnvFilter, fmt, reload};
 use crate::logging;
 
 /// The crates whose modules may log, besides the program's own.
-const CRATES: [&str; 14] = [
+const CRATES: [&str; 18] = [
+    "formats",
+    "registry",
     "protocol",
     "runtime",
     "network",
     "storage",
+    "objects",
     "cluster",
     "replicas",
+    "tiered",
     "groups",
     "delivery",
     "quorum",

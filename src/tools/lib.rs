@@ -7,7 +7,9 @@ use vltava_cluster::{metadata, quota, security};
 use vltava_formats::{catalog, schema};
 use vltava_network::{client, http, sasl, tls, transport};
 use vltava_objects::{archive, object_store};
-use vltava_protocol::{clock, encoding, error, java, random, re2, types, wire};
+#[cfg(test)]
+use vltava_protocol::random;
+use vltava_protocol::{clock, encoding, error, java, re2, types, wire};
 use vltava_runtime::{config, host_name};
 use vltava_storage::{encryption, log};
 

@@ -7,7 +7,9 @@ use super::*;
 fn damaged() -> (MemoryFiles, Log, Bytes) {
     let files = memory();
     let mut log = open(&files, small());
-    (0..12).for_each(|n| drop(append(&mut log, batch(2, 60, NOW + n)).unwrap()));
+    for n in 0..12 {
+        append(&mut log, batch(2, 60, NOW + n)).unwrap();
+    }
     log.close(NOW).unwrap();
     let path = dir().join(names::file(0, names::LOG));
     let sound = Bytes::from(files.read(&path).unwrap());

@@ -369,8 +369,11 @@ struct Offsets {
     timestamps: Option<Few<Place>>,
 }
 
+/// A partition with the offset to keep, and its metadata.
+type Commit = (TopicPartition, Offset, String);
+
 /// A commit names the last record that is done with. Kafka keeps the offset of the next one.
-fn commits(asked: Offsets) -> Result<Option<Vec<(TopicPartition, Offset, String)>>, Failure> {
+fn commits(asked: Offsets) -> Result<Option<Vec<Commit>>, Failure> {
     if asked.timestamps.is_some() {
         return Err(Failure::wrong("A commit takes offsets, not timestamps."));
     }
