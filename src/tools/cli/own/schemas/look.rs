@@ -63,11 +63,9 @@ impl Run<'_> {
             let live = optional(
                 self.get(&format!("/subjects/{}/versions/{number}", escaped(subject))).await,
             )?;
-            let is_deleted = live.is_none();
-            let mut described = match live {
-                Some(described) => described,
-                None => self.catalog.version(subject, number).await?,
-            };
+            let mut described = self.catalog.version(subject, number).await?;
+            // In the place of a deleted version, a registry gives that of a subject in another context.
+            let is_deleted = live.is_none_or(|live| live["subject"] != described["subject"]);
             described["deleted"] = is_deleted.into();
             let lines = versions.last().map(|before| diff::between(before, &described));
             let lines = lines.map(|lines| {
