@@ -16,7 +16,8 @@ use crate::random;
 use crate::types::{Millis, NodeId, Offset, PartitionId, TopicPartition};
 use crate::wire::messages::init_producer_id::InitProducerIdRequest;
 use crate::wire::messages::produce::{
-    PartitionProduceData, PartitionProduceResponse, ProduceRequest, TopicProduceData,
+    BatchIndexAndErrorMessage, PartitionProduceData, PartitionProduceResponse, ProduceRequest,
+    TopicProduceData,
 };
 use crate::wire::records::{BatchBuilder, RecordHeader};
 
@@ -388,6 +389,18 @@ impl Lane {
             }
             _ => {}
         }
+        self.refuse(batch, culprits, &failure, outcomes);
+        None
+    }
+
+    /// Fails the records that the leader names, and sends the others again. Without names all fail.
+    fn refuse(
+        &mut self,
+        mut batch: Vec<usize>,
+        culprits: Vec<BatchIndexAndErrorMessage>,
+        failure: &Failure,
+        outcomes: &mut Outcomes,
+    ) {
         let count = batch.len();
         for culprit in culprits {
             if let Some(&number) =
@@ -404,7 +417,6 @@ impl Lane {
         } else if !batch.is_empty() {
             self.batches.push_front(batch);
         }
-        None
     }
 
     /// Fails all records that are left.
@@ -426,7 +438,6 @@ impl Lane {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::messages::produce::BatchIndexAndErrorMessage;
 
     /// A lane with four records in one batch, which takes these responses. Its outcomes are offsets or codes.
     fn after(responses: &[(ErrorCode, Option<i32>)]) -> (Lane, Vec<Option<Result<Offset, u32>>>) {
