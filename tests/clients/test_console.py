@@ -223,6 +223,8 @@ def test_schemas_decode_records_and_are_compared_and_checked(browser: Browser, t
         records = [{"value": {"item": "tea" * 1000, "note": None}}, {"value": {"item": MARKUP, "note": "hot"}}]
         node.web.ok("POST", "/topics/orders", {"value_schema": schema, "records": records}, "avro")
 
+        # Those of earlier tests do not count.
+        browser.complaints()
         browser.open("topics/orders")
         browser.shows('{"item":"teatea')
         browser.button("1").click()
