@@ -22,7 +22,7 @@ const DEV: Program =
 /// The port of the console, unless it is taken.
 const CONSOLE_PORT: u16 = 8080;
 /// The port of the schema registry, unless it is taken.
-pub(super) const REGISTRY_PORT: u16 = 8081;
+const REGISTRY_PORT: u16 = 8081;
 /// The file in the data directory with the console's port of the last start.
 const CONSOLE_PORT_FILE: &str = "console.port";
 /// The line behind Ctrl-C. With thousands of partitions the end takes seconds.
@@ -98,6 +98,8 @@ fn prepare(options: &Options) -> Result<(Config, Option<PathBuf>), Error> {
         )));
     }
     let controller_port = if options.port == 0 { 0 } else { options.port.saturating_add(1) };
+    let console = console_port(options.port, &options.dir);
+    let registry = registry_port(options.port, console, &options.overrides);
     let settings = [
         "process.roles=broker,controller".to_owned(),
         "node.id=1".to_owned(),
@@ -118,8 +120,8 @@ fn prepare(options: &Options) -> Result<(Config, Option<PathBuf>), Error> {
             "metrics.prometheus.listener=127.0.0.1:{}",
             usual_port(options.port, status::DEFAULT_PORT)
         ),
-        format!("console.listener=127.0.0.1:{}", console_port(options.port, &options.dir)),
-        format!("schema.registry.listener=127.0.0.1:{}", usual_port(options.port, REGISTRY_PORT)),
+        format!("console.listener=127.0.0.1:{console}"),
+        format!("schema.registry.listener=127.0.0.1:{registry}"),
     ];
     let (mut users, mut client, mut secured) = (Vec::new(), None, Vec::new());
     if options.secure {
@@ -152,7 +154,7 @@ fn prepare(options: &Options) -> Result<(Config, Option<PathBuf>), Error> {
 }
 
 /// The port for `vltava status`, the console or the registry of a node on `port`: `usual` if it is free, else any.
-pub(super) fn usual_port(port: u16, usual: u16) -> u16 {
+fn usual_port(port: u16, usual: u16) -> u16 {
     // Only one node has the usual ports, so that no two can ask for the same ones here.
     if port == 9092 && is_free(usual) { usual } else { 0 }
 }
@@ -169,6 +171,13 @@ pub(super) fn console_port(port: u16, dir: &Path) -> u16 {
         0 if port != 0 => last().filter(|last| is_free(*last)).unwrap_or(0),
         usual => usual,
     }
+}
+
+/// The registry's port for a node on `port`: the usual one, unless the `console` has it or an override names it.
+pub(super) fn registry_port(port: u16, console: u16, overrides: &[String]) -> u16 {
+    let usual = format!(":{REGISTRY_PORT}");
+    let is_taken = console == REGISTRY_PORT || overrides.iter().any(|one| one.contains(&usual));
+    if is_taken { 0 } else { usual_port(port, REGISTRY_PORT) }
 }
 
 /// Keeps the port of the console's address for the next start with `dir`.
@@ -300,6 +309,13 @@ mod tests {
         for line in ["--nodes 0", "--nodes 3 --hello", "--port 70000", "--port x", "--dir", "d"] {
             assert!(matches!(parse(line), Err(Stop::Wrong(_))), "{line}");
         }
+    }
+
+    #[test]
+    fn the_registry_leaves_its_usual_port_to_another_listener_of_the_node() {
+        let metrics = ["metrics.prometheus.listener=127.0.0.1:8081".to_owned()];
+        assert_eq!(registry_port(9092, CONSOLE_PORT, &metrics), 0);
+        assert_eq!(registry_port(9092, REGISTRY_PORT, &[]), 0);
     }
 
     #[test]

@@ -139,7 +139,7 @@ fn prepare(plan: &Plan) -> Result<Vec<Member>, Error> {
     let voters = (1..=plan.nodes.min(CONTROLLERS_MAX)).zip(&controllers);
     let voters: Vec<_> = voters.map(|(id, port)| format!("{id}@127.0.0.1:{port}")).collect();
     let console = known_port(dev::console_port(plan.port, &home))?;
-    let registry = known_port(dev::usual_port(plan.port, dev::REGISTRY_PORT))?;
+    let registry = known_port(dev::registry_port(plan.port, console, &plan.overrides))?;
     let mut members = Vec::new();
     let mut cluster_id: Option<String> = None;
     for ((id, broker), controller) in (1..).zip(&brokers).zip(&controllers) {
