@@ -403,7 +403,13 @@ impl<M: Machine> Shard<M> {
                 }
                 let delay_ms = (at - self.spec.clock.monotonic()).max(0);
                 let delay = Duration::from_millis(delay_ms.unsigned_abs());
-                self.alarm = Some((at, ctx.run_later(delay, |shard, ctx| shard.ring(ctx))));
+                let alarm = ctx.run_later(delay, move |shard, ctx| {
+                    // Actix may still run a cancelled timer. It would begin a second chain of alarms.
+                    if shard.alarm.as_ref().is_some_and(|(set, _)| *set == at) {
+                        shard.ring(ctx);
+                    }
+                });
+                self.alarm = Some((at, alarm));
             }
         }
     }

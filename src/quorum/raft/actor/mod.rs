@@ -416,8 +416,11 @@ impl QuorumActor {
         }
         let wait_ms = at - self.spec.clock.monotonic();
         let wait = Duration::from_millis(u64::try_from(wait_ms).unwrap_or(0).max(1));
-        let handle = ctx.run_later(wait, |actor, ctx| {
-            actor.wake = None;
+        let handle = ctx.run_later(wait, move |actor, ctx| {
+            // Actix may still run a cancelled timer. It would begin a second chain of ticks, which never ends.
+            if actor.wake.take_if(|(due, _)| *due == at).is_none() {
+                return;
+            }
             actor.resign_if_stalled(ctx);
             actor.step(Event::Tick, ctx);
         });
