@@ -142,6 +142,10 @@ impl Settings {
             }
         };
         read_cache(&mut keys, &mut settings.cache)?;
+        if settings.key_pairs.is_some() {
+            // The cache has decrypted records, and they may be those of a topic that is encrypted at rest.
+            settings.cache.disk = 0;
+        }
         for key in std::mem::take(&mut keys.keys).into_keys() {
             if !IDLE.iter().any(|end| key.ends_with(end)) {
                 keys.warn(&key, "is not known, and has no effect");

@@ -66,3 +66,9 @@ fn a_missing_directory_or_a_wrong_key_stops_the_start() {
         assert!(error.contains(expected), "{error}");
     }
 }
+
+#[test]
+fn decrypted_records_are_never_cached_on_a_disk() {
+    assert!(aiven("").cache.disk > 0);
+    assert_eq!(aiven(ENCRYPTED).cache.disk, 0);
+}
