@@ -15,6 +15,7 @@ use super::survey::{Survey, batches, is_damage, name};
 use crate::archive::{Archive, Error, SegmentKey};
 use crate::cli::own::command::Failure;
 use crate::clock::Clock;
+use crate::encryption::MasterKeys;
 use crate::log::files::disk::Disk;
 use crate::log::files::{Durability, Files as _, replace};
 use crate::log::producers::snapshot;
@@ -33,6 +34,8 @@ pub(super) struct Target<'a> {
     dir: &'a Path,
     at: &'a TopicPartition,
     id: TopicId,
+    /// The master key for its records, and the keys that have it.
+    pub(super) master: Option<(Arc<str>, MasterKeys)>,
 }
 
 fn about(path: &Path) -> impl Fn(io::Error) -> Failure {
@@ -56,7 +59,7 @@ impl<'a> Target<'a> {
             None => Err("it has no topic id"),
             // Other replicas may have the same offsets, with the real epochs and markers.
             Some(id) if id == source => Err("it belongs to the topic that has made these copies"),
-            Some(id) => Ok(Self { dir, at, id }),
+            Some(id) => Ok(Self { dir, at, id, master: None }),
         })
     }
 
@@ -101,9 +104,19 @@ impl<'a> Target<'a> {
         let Survey { keys, mut plan, has_damage, .. } = survey;
         let (new, now) = (aside.join(names::partition(self.at)), Clock::System.now());
         let owner = Owner { topic_id: Some(self.id), leader_epoch: None };
-        let options =
-            OpenOptions { log_start_offset: plan.start, owner, now, ..OpenOptions::default() };
-        let settings = Arc::new(LogSettings { segment_ms: Millis::MAX, ..LogSettings::default() });
+        let (encryption_key, keys_of_node) = self.master.clone().unzip();
+        let options = OpenOptions {
+            log_start_offset: plan.start,
+            owner,
+            master_keys: keys_of_node.unwrap_or_default(),
+            now,
+            ..OpenOptions::default()
+        };
+        let settings = Arc::new(LogSettings {
+            segment_ms: Millis::MAX,
+            encryption_key,
+            ..LogSettings::default()
+        });
         let log =
             Log::open(Arc::new(Disk), &new, self.at.clone(), settings, &options).map_err(failed)?;
         let (mut writer, mut is_whole) = (Writer { log, next: plan.start, now }, !has_damage);

@@ -31,7 +31,8 @@ use crate::cli::{complain, say, time};
 use crate::client::Cluster;
 use crate::client::offsets::{LATEST, list_offsets};
 use crate::clock::Clock;
-use crate::config::{Sources, parse_list};
+use crate::config::{Sources, master_key, parse_list};
+use crate::encryption::{KeyFile, MasterKeys};
 use crate::error::Error;
 use crate::log::cache::Limits;
 use crate::log::files::disk::Disk;
@@ -48,6 +49,7 @@ const PROGRAM: Program = Program {
 };
 /// The most partitions of a topic that are believed: any folder in the bucket can claim a number.
 const PARTITIONS_MAX: PartitionId = 100_000;
+const KEYS_LOCATION: &str = "encryption.keys.location";
 
 /// The partitions that have objects, by the names and ids of their topics.
 type Topics = BTreeMap<String, BTreeMap<TopicId, BTreeSet<PartitionId>>>;
@@ -83,11 +85,13 @@ pub(super) fn run(args: &[String]) -> i32 {
             return list(&archive, &topics, newest_bytes).await.map(|()| 0);
         }
         let (chosen, mut is_whole) = choose(topics, parsed.values("topic-id"))?;
+        let named = parsed.value("encryption-key");
+        let key = key_for_records(named, &settings, archive.is_encrypted())?;
         if parsed.has("bootstrap-server") {
             let mut cluster = tool::cluster_of(parsed, parsed.value("command-config"))?;
-            make(&mut cluster, &chosen).await?;
+            make(&mut cluster, &chosen, named).await?;
         } else {
-            is_whole &= fill_node(&archive, &chosen, &settings, newest_bytes).await?;
+            is_whole &= fill_node(&archive, &chosen, &settings, key, newest_bytes).await?;
         }
         Ok(if is_whole { 0 } else { FAILED })
     })
@@ -103,6 +107,32 @@ fn settings_in(file: &str) -> Result<BTreeMap<String, String>, Failure> {
         overrides: Vec::new(),
     };
     Ok(sources.settings().map_err(failed)?.0)
+}
+
+/// The master key for the restored records. The bucket does not tell which topics had one, so the operator must say
+/// it if any may have: such a topic is tiered only to encrypted copies.
+fn key_for_records<'a>(
+    named: Option<&'a str>,
+    settings: &'a BTreeMap<String, String>,
+    are_copies_encrypted: bool,
+) -> Result<Option<&'a str>, Failure> {
+    let value = |key: &str| settings.get(key).map(|text| text.trim());
+    match named.or(value("log.encryption.key").and_then(master_key)) {
+        Some(name) => Ok(master_key(name)),
+        None if are_copies_encrypted && value(KEYS_LOCATION).is_some_and(|it| !it.is_empty()) => {
+            Err(Failure::misread(
+                "the topics may have been encrypted at rest: name their master key by --encryption-key, or none",
+            ))
+        }
+        None => Ok(None),
+    }
+}
+
+fn master_keys(settings: &BTreeMap<String, String>) -> Result<MasterKeys, Failure> {
+    let lack = || Failure::new(format!("the settings lack {KEYS_LOCATION}"));
+    let path = settings.get(KEYS_LOCATION).ok_or_else(lack)?;
+    let keys = KeyFile::open(Path::new(path.trim())).map_err(Failure::new)?;
+    Ok(MasterKeys::of(Arc::new(keys)))
 }
 
 fn open(settings: &BTreeMap<String, String>) -> Result<Archive, Failure> {
@@ -193,15 +223,16 @@ async fn list(
     Ok(())
 }
 
-/// Makes the topics, and has the brokers make their directories.
-async fn make(cluster: &mut Cluster, chosen: &Chosen) -> Result<(), Failure> {
+/// Makes the topics with `key` as their `encryption.key`, and has the brokers make their directories.
+async fn make(cluster: &mut Cluster, chosen: &Chosen, key: Option<&str>) -> Result<(), Failure> {
     // The old settings are not in the bucket, and the cluster's own might delete the records at once.
     let configs = [("cleanup.policy", "delete"), ("retention.bytes", "-1"), ("retention.ms", "-1")];
+    let configs = configs.into_iter().chain(key.map(|name| ("encryption.key", name)));
     let topic = |(name, (_, partitions)): (&String, &(TopicId, BTreeSet<PartitionId>))| Topic {
         name: name.clone(),
         // A second replica would be empty, and as a leader it would have the filled one cut.
         replication_factor: 1,
-        configs: configs.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
+        configs: configs.clone().map(|(key, value)| (key.to_owned(), value.to_owned())).collect(),
         partitions: vec![
             Partition::default();
             partitions.last().map_or(1, |last| *last as usize + 1)
@@ -240,8 +271,13 @@ async fn fill_node(
     archive: &Archive,
     chosen: &Chosen,
     settings: &BTreeMap<String, String>,
+    key: Option<&str>,
     newest_bytes: Option<u64>,
 ) -> Result<bool, Failure> {
+    let master = match key {
+        Some(name) => Some((Arc::<str>::from(name), master_keys(settings)?)),
+        None => None,
+    };
     let dirs = settings.get("log.dirs").or_else(|| settings.get("log.dir"));
     let dirs = dirs.ok_or_else(|| Failure::new("the settings lack log.dirs"))?;
     let dirs: Vec<_> = parse_list(dirs).into_iter().map(PathBuf::from).collect();
@@ -263,7 +299,8 @@ async fn fill_node(
         count += 1;
         let tell = |line: String| tell(format!("{at}: {line}"));
         match Target::check(&dir.path, &at, *id)? {
-            Ok(target) => {
+            Ok(mut target) => {
+                target.master.clone_from(&master);
                 let survey = Survey::read(archive, &at, *id, newest_bytes).await?;
                 is_whole &= target.fill(archive, survey, &tell).await?;
             }

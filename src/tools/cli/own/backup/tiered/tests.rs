@@ -220,3 +220,29 @@ fn a_name_with_several_ids_needs_a_choice() {
     assert_eq!(ids(&[SOURCE]), Some((vec![SOURCE, Uuid::ZERO], true)));
     assert_eq!(ids(&[Uuid::from_bytes([2; 16])]), None);
 }
+
+#[test]
+fn topics_that_may_have_been_encrypted_need_a_word_about_their_key() {
+    let mut settings = BTreeMap::from([(KEYS_LOCATION.to_owned(), "/keys".to_owned())]);
+    assert!(key_for_records(None, &settings, true).is_err());
+    assert_eq!(key_for_records(None, &settings, false).ok(), Some(None));
+    assert_eq!(key_for_records(Some("none"), &settings, true).ok(), Some(None));
+    settings.insert("log.encryption.key".to_owned(), "all ".to_owned());
+    assert_eq!(key_for_records(None, &settings, true).ok(), Some(Some("all")));
+}
+
+#[tokio::test]
+async fn a_partition_with_a_master_key_is_filled_with_encrypted_records() {
+    let rig = Rig::new(&Settings::for_tests(500, false));
+    rig.copy(0..10, &[(0, 0)], "a secret").await;
+    let file = rig.folder.path().join("keys");
+    std::fs::write(&file, format!("k = {}=\n", "QUJD".repeat(10) + "QUI")).expect("it is written");
+    let settings = BTreeMap::from([(KEYS_LOCATION.to_owned(), file.display().to_string())]);
+    let (at, dir) = (TopicPartition::new("t", 0), rig.dir());
+    let mut target = Target::check(&dir, &at, SOURCE).expect("it is read").expect("it is empty");
+    target.master = Some((Arc::from("k"), master_keys(&settings).expect("they are valid")));
+    let survey = Survey::read(&rig.archive, &at, SOURCE, None).await.expect("it is read");
+    assert!(target.fill(&rig.archive, survey, &|_| {}).await.expect("it is filled"));
+    let stored = Disk.read(&dir.join(names::file(0, names::LOG))).expect("a segment");
+    assert!(!stored.is_empty() && !stored.windows(8).any(|bytes| bytes == b"a secret"));
+}
