@@ -68,7 +68,7 @@ async fn take_over(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failur
     commands.fit(&left)?;
     let obstacles = obstacles(&mut watcher, &commands, &left, target).await?;
     // A node that is unwell now would make the stop of every other one look harmful. Those wait until it is back.
-    let harm = Harm::of(&layout.with_recovered(&survey.unwell), &left);
+    let harm = Harm::of(&layout.with_recovered(&survey.unwell), &plan.running(&left));
     if parsed.has("dry-run") {
         let (text, nodes) = report::plan(left, seen.active(), &harm);
         let json = json!({"nodes": nodes, "kept": plan.kept, "obstacles": obstacles});
@@ -82,9 +82,10 @@ async fn take_over(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failur
     if !obstacles.is_empty() && !parsed.has("accept-obstacles") {
         return Err(Failure::new("nothing was stopped. --accept-obstacles goes on all the same"));
     }
-    harm.refuse_unless(parsed.has("accept-harm"))?;
+    let accepts_harm = survey.accepts_harm;
+    harm.refuse_unless(accepts_harm)?;
     complain(&kept(&plan, target));
-    let mut takeover = Takeover { watcher, commands, target, left, done: Vec::new() };
+    let mut takeover = Takeover { watcher, commands, target, accepts_harm, left, done: Vec::new() };
     let surprise = takeover.run(&plan).await.err();
     let Takeover { done, left, .. } = &takeover;
     Ok(Outcome { verb: "replaced", done, left, surprise }.print(parsed.has("json")))

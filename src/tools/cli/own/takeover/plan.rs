@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use crate::cli::own::rolling::order::Member;
 use crate::types::NodeId;
 
 /// The program on a node.
@@ -57,6 +58,13 @@ pub(super) struct Plan {
     pub(super) ailing: Option<NodeId>,
     /// Whether the nodes were listed without an active controller, which alone knows all of them.
     pub(super) is_partial: bool,
+}
+
+impl Plan {
+    /// The nodes whose stop may do harm. One that is down has done it already, and its start ends it.
+    pub(super) fn running(&self, members: &[Member]) -> Vec<Member> {
+        members.iter().filter(|member| !self.down.contains(&member.id)).cloned().collect()
+    }
 }
 
 impl Survey {
@@ -132,6 +140,13 @@ mod tests {
     fn the_way_back_starts_all_dead_nodes_even_without_a_quorum() {
         let lost = Survey { has_quorum: false, ..survey([None, None, Some(Kafka)], &[]) };
         assert_eq!(lost.plan(Kafka).map(|plan| plan.down), Ok([1, 2].into()));
+    }
+
+    #[test]
+    fn the_start_of_a_dead_node_does_no_harm() {
+        let plan = survey([Some(Vltava), None, Some(Kafka)], &[2]).plan(Kafka).expect("a plan");
+        let member = |id| Member { id, host: "h".to_owned(), controller: None, votes: false };
+        assert_eq!(plan.running(&[member(1), member(2)]), [member(1)]);
     }
 
     #[test]

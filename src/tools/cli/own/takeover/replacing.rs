@@ -5,6 +5,7 @@ use std::time::Instant;
 use super::commands::Commands;
 use super::plan::{Plan, Software};
 use crate::cli::complain;
+use crate::cli::own::brokers::layout::Layout;
 use crate::cli::own::rolling::order::{self, Member};
 use crate::cli::own::rolling::waiting::Watcher;
 use crate::cli::own::rolling::{report, shell};
@@ -17,6 +18,8 @@ pub(super) struct Takeover<'a> {
     pub(super) commands: Commands,
     /// The program that the nodes get.
     pub(super) target: Software,
+    /// Whether the operator accepts that partitions do not work meanwhile.
+    pub(super) accepts_harm: bool,
     pub(super) left: Vec<Member>,
     pub(super) done: Vec<NodeId>,
 }
@@ -41,8 +44,12 @@ impl Takeover<'_> {
             return Err("the quorum is back: run the same command again for the other nodes".into());
         }
         while !self.left.is_empty() {
-            let active = self.watcher.await_well().await?.active();
-            if let Some(index) = order::next(&self.left, active) {
+            let seen = self.watcher.await_well().await?;
+            if let Some(index) = order::next(&self.left, seen.active()) {
+                // A takeover may last for hours, in which topics are made and changed.
+                let harm =
+                    report::Harm::of(&Layout::from(&seen), std::slice::from_ref(&self.left[index]));
+                harm.refuse_unless(self.accepts_harm).map_err(|failure| failure.why)?;
                 self.replace(&self.left[index].clone()).await?;
             }
         }
