@@ -34,6 +34,10 @@ async fn roll(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
         ));
     }
     let seen = cluster_status::look(cluster).await?;
+    if seen.active().is_none() {
+        // Only the active controller names the others, so they would be left out.
+        return Err(Failure::new("no controller is active, and nothing was restarted"));
+    }
     let layout = Layout::from(&seen);
     let mut left = rolling::members(parsed, cluster, &layout).await?;
     // Every command is checked before the first restart.
