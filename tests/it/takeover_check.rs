@@ -213,6 +213,10 @@ fn obstacles_in_the_settings_are_found() {
         ("setting", "log.segment.bytes", |it| it.set("log.segment.bytes=1000")),
         ("setting", "replica.fetch.wait.max.ms", |it| it.set("replica.fetch.wait.max.ms=99000")),
         ("encoding", "broker.rack", |it| it.set("broker.rack=Köln")),
+        ("encoding", "log.retention.hours", |it| {
+            let old = fs::read_to_string(it.path("server.properties")).expect("it is there");
+            it.put("server.properties", format!("\u{feff}log.retention.hours=1\r\n{old}"));
+        }),
         ("protection", "PKCS11", |it| {
             it.set(&format!("{TLS}\nssl.keystore.type=PKCS11\nssl.keystore.location=$STORES/java-ec.p12\nssl.keystore.password=hunter2"))
         }),

@@ -276,6 +276,13 @@ pub(crate) fn read_otherwise(
     };
     let ours = read(bytes);
     let mut theirs = read(bytes.iter().copied().map(char::from).collect::<String>().as_bytes());
+    if way == Way::In && bytes.starts_with(marks[0]) {
+        let cause = "Kafka takes the byte-order mark for a part of this name and ignores the setting. Vltava would use it";
+        let next = "save the file without the mark, and take the setting out unless you mean it";
+        for name in ours.keys().filter(|name| name.is_ascii() && !theirs.contains_key(*name)) {
+            findings.obstacle("encoding", name, cause, next);
+        }
+    }
     theirs.retain(|name, value| ours.get(name).is_some_and(|own| own != value));
     for name in theirs.keys() {
         let cause =
