@@ -60,7 +60,22 @@ fn a_plain_cluster_of_each_release_has_no_obstacle() {
 #[test]
 fn each_obstacle_of_a_cluster_is_found_alone() {
     type Plant = fn(&mut Facts);
-    let planted: [(Plant, &str); 13] = [
+    let planted: [(Plant, &str); 15] = [
+        (
+            |it| {
+                drop(it.topics.insert("t".into(), settings(&[("confluent.tier.enable", "TRUE ")])))
+            },
+            "tiered: topic t: confluent.tier.enable",
+        ),
+        (
+            |it| {
+                drop(
+                    it.files
+                        .insert(2, settings(&[("principal.builder.class", "org.apache.kafka.B")])),
+                )
+            },
+            "plug-in: principal.builder.class of broker 2",
+        ),
         (
             |it| _ = it.releases.insert(2, 20),
             "release: node 2: Vltava does not run beside Kafka 3.8",

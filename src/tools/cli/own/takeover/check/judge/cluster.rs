@@ -37,6 +37,7 @@ pub(crate) fn judge(facts: &Facts, way: Way, known: &Settings, findings: &mut Fi
             }
             versions::way_in(facts, findings);
             tiered_topics(facts, findings);
+            confluent_tiers(facts, findings);
             topic_settings(facts, findings);
             broker_settings(facts, known, findings);
         }
@@ -81,6 +82,26 @@ fn tiered_topics(facts: &Facts, findings: &mut Findings) {
         let next = "take over one broker with --nodes and --accept-obstacles, and read the oldest records of a \
                     partition that it leads before you go on";
         findings.obstacle("tiered", format!("topic {}", some(topics)), cause, next);
+    }
+}
+
+/// Refuses the topics in Confluent's own tiered storage, which is not Kafka's.
+fn confluent_tiers(facts: &Facts, findings: &mut Findings) {
+    const KEY: &str = "confluent.tier.enable";
+    let is_on = |settings: &Settings| {
+        settings.get(KEY).is_some_and(|it| it.trim().eq_ignore_ascii_case("true"))
+    };
+    let topics = facts.topics.iter().filter(|(_, settings)| is_on(settings));
+    let mut places: Vec<_> = topics.map(|(name, _)| format!("topic {name}")).collect();
+    // That of a broker is the default of its topics.
+    let files = facts.files.iter().map(|(id, settings)| (Some(*id), settings));
+    let all = files.chain(facts.dynamic.iter().map(|(id, settings)| (*id, settings)));
+    places.extend(all.filter(|(_, settings)| is_on(settings)).map(|(id, _)| brokers(id)));
+    if !places.is_empty() {
+        let cause = format!(
+            "{KEY} is true: Vltava cannot read the records that are only in Confluent's store"
+        );
+        findings.obstacle("tiered", some(places), cause, "mirror these topics to new nodes");
     }
 }
 

@@ -70,7 +70,14 @@ pub(super) fn plug_ins(name: &str, value: &str) -> Vec<PlugIn> {
     // Kafka's own assignors have short names too.
     let is_foreign = |class: &String| {
         let is_short = key.ends_with(".assignors") && !class.contains('.');
-        !class.is_empty() && !class.starts_with("org.apache.kafka.") && !is_short
+        // People put classes of their own into Kafka's packages, and the server would only warn of these two.
+        let is_kafkas = match key {
+            "principal.builder.class" => class.ends_with(".DefaultKafkaPrincipalBuilder"),
+            "ssl.engine.factory.class" => class.ends_with(".DefaultSslEngineFactory"),
+            _ => true,
+        };
+        let is_built_in = is_short || is_kafkas && class.starts_with("org.apache.kafka.");
+        !class.is_empty() && !is_built_in
     };
     parse_list(value)
         .into_iter()
