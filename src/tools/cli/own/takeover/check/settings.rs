@@ -136,6 +136,12 @@ pub(crate) fn load(
         None => config,
     };
     keys::protection(&protection::look(&config), way, findings);
+    if way == Way::In
+        && let Some(why) = protection::closed_store(&config)
+    {
+        let next = "correct it: the broker would not start. docs/tiered-storage.md has the keys and stores that it takes";
+        findings.obstacle("tiered", "the remote storage", why, next);
+    }
     loaded.files = files(written, config.originals());
     Loaded { config: Some(config), ..loaded }
 }

@@ -2,11 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::sync::Arc;
 
+use crate::archive::{self, Archive, Surroundings};
 use crate::cli::user_file;
 use crate::clock::Clock;
 use crate::config::Config;
 use crate::encryption::KeyFile;
+use crate::log::files::disk::Disk;
 use crate::security::listener::ListenerSecurity;
 use crate::security::outbound::Outbound;
 use crate::types::Millis;
@@ -43,6 +46,21 @@ pub(crate) fn look(config: &Config) -> Protection {
         found.errors.entry(why).or_default().push("encryption.keys.location".to_owned());
     }
     found
+}
+
+/// The reason why valid settings of remote storage do not open: its keys, its authorities, its directory. Sends nothing.
+pub(crate) fn closed_store(config: &Config) -> Option<String> {
+    if !config.is_broker() || !config.remote_log_storage_system_enable() {
+        return None;
+    }
+    let class = config.remote_log_storage_manager_class_name().unwrap_or_default();
+    let prefix = config.remote_log_storage_manager_impl_prefix();
+    let settings =
+        archive::Settings::parse(class, prefix, &config.remote_storage_settings()).ok()?;
+    // With a directory for the cache, it would remove the files of a node that runs.
+    let surroundings =
+        Surroundings { files: Arc::new(Disk), cache_dir: None, clock: Clock::System, store: None };
+    Archive::open(&settings, surroundings).err()
 }
 
 /// The settings with a private key in PEM, each with the text that has it.
