@@ -137,11 +137,18 @@ async fn check(parsed: &Parsed) -> Result<i32, Failure> {
     let subject = subject(loaded.config.as_ref(), process.as_ref(), &user, way);
     let report = Report { subject, findings, estimate: node.estimate };
     say(&if parsed.has("json") { format!("{}\n", report.json()) } else { report.text() });
-    Ok(match report.findings.of(Level::Obstacle).next() {
+    Ok(exit_code(&report.findings, has_answered))
+}
+
+/// A takeover sees only this code, so it is not 0 if the node's own files were not looked at.
+fn exit_code(findings: &Findings, has_answered: bool) -> i32 {
+    const OF_FILES: [&str; 4] = ["setting", "directory", "metadata-log", "records"];
+    let is_blind = findings.of(Level::Unchecked).any(|found| OF_FILES.contains(&found.kind));
+    match findings.of(Level::Obstacle).next() {
         Some(_) => FAILED,
-        None if !has_answered => UNANSWERED,
+        None if is_blind || !has_answered => UNANSWERED,
         None => 0,
-    })
+    }
 }
 
 /// The contents of a node's directories.

@@ -173,6 +173,24 @@ fn the_way_back_loses_the_registry_and_the_validation() {
 }
 
 #[test]
+fn a_harmless_value_in_the_file_does_not_hide_a_dynamic_master_key() {
+    let (mut facts, mut findings) = (cluster("4.4"), Findings::default());
+    facts.dynamic.insert(None, settings(&[("log.encryption.key", "k")]));
+    let known = settings(&[("log.encryption.key", "none")]);
+    judge::cluster::judge(&facts, Way::Back(None), &known, &mut findings);
+    assert_eq!(findings.of(Level::Obstacle).count(), 1);
+}
+
+#[test]
+fn a_node_whose_files_were_not_read_does_not_pass() {
+    let mut findings = Findings::default();
+    findings.unchecked("cluster", "the cluster", "nobody was asked", "");
+    assert_eq!(exit_code(&findings, true), 0);
+    findings.unchecked("directory", "/data", "this user may not read all of it", "");
+    assert_eq!(exit_code(&findings, true), UNANSWERED);
+}
+
+#[test]
 fn a_store_that_is_not_built_in_is_an_obstacle() {
     let obstacles = |class: &str| {
         let config = Config::combined([

@@ -91,6 +91,14 @@ pub(crate) fn of_config(config: &Config, pem: &[(String, String)], findings: &mu
             "correct it: Kafka does not start with it",
         );
     }
+    if config.is_broker() && config.remote_log_storage_system_enable() {
+        findings.difference(
+            "tiered",
+            "remote.log.storage.manager.class.name",
+            "Vltava has this plug-in built in, and Kafka does not start without its files",
+            "install them, and name them in remote.log.storage.manager.class.path",
+        );
+    }
     let is_traditional = |text: &str| {
         ["BEGIN RSA PRIVATE KEY", "BEGIN EC PRIVATE KEY"].iter().any(|mark| text.contains(mark))
     };
@@ -162,7 +170,8 @@ pub(super) fn of_cluster(facts: &Facts, known: &Settings, findings: &mut Finding
     let files = facts.files.iter().map(|(id, settings)| (Some(*id), settings));
     for (id, settings) in files.chain(facts.dynamic.iter().map(|(id, settings)| (*id, settings))) {
         let mut new = settings.clone();
-        new.retain(|name, _| !known.contains_key(name));
+        // The node's own value may be harmless where this one is not.
+        new.retain(|name, value| known.get(name).is_none_or(|own| own.trim() != value.trim()));
         own_keys(&new, &format!(" of {}", super::cluster::brokers(id)), findings);
     }
 }
