@@ -275,7 +275,8 @@ fn obstacles_in_the_directories_are_found() {
         ("old-format", "topic orders", |it| it.segment(0, &[&batch(), OLD_RECORD].concat())),
         ("tiered", "is no directory", |it| {
             it.set(
-                "remote.log.storage.system.enable=true\nrsm.config.chunk.size=4194304\nrsm.config.storage.root=$DIR/none\n\
+                "remote.log.storage.system.enable=true\nrsm.config.chunk.size=4194304\n\
+                 rsm.config.storage.root=$DIR/none\n\
                  remote.log.storage.manager.class.name=io.aiven.kafka.tieredstorage.RemoteStorageManager\n\
                  rsm.config.storage.backend.class=io.aiven.kafka.tieredstorage.storage.filesystem.FileSystemStorage",
             )

@@ -87,6 +87,19 @@ impl<'a> Target<'a> {
         outcome
     }
 
+    /// Makes the new log in `dir`.
+    fn open(&self, dir: &Path, log_start_offset: Offset, now: Millis) -> Result<Log, Failure> {
+        let owner = Owner { topic_id: Some(self.id), leader_epoch: None };
+        let (encryption_key, keys) = self.master.clone().unzip();
+        let master_keys = keys.unwrap_or_default();
+        let options =
+            OpenOptions { log_start_offset, owner, master_keys, now, ..OpenOptions::default() };
+        let settings =
+            LogSettings { segment_ms: Millis::MAX, encryption_key, ..LogSettings::default() };
+        Log::open(Arc::new(Disk), dir, self.at.clone(), Arc::new(settings), &options)
+            .map_err(failed)
+    }
+
     async fn fill_aside(
         &self,
         aside: &Path,
@@ -103,22 +116,7 @@ impl<'a> Target<'a> {
         }
         let Survey { keys, mut plan, has_damage, .. } = survey;
         let (new, now) = (aside.join(names::partition(self.at)), Clock::System.now());
-        let owner = Owner { topic_id: Some(self.id), leader_epoch: None };
-        let (encryption_key, keys_of_node) = self.master.clone().unzip();
-        let options = OpenOptions {
-            log_start_offset: plan.start,
-            owner,
-            master_keys: keys_of_node.unwrap_or_default(),
-            now,
-            ..OpenOptions::default()
-        };
-        let settings = Arc::new(LogSettings {
-            segment_ms: Millis::MAX,
-            encryption_key,
-            ..LogSettings::default()
-        });
-        let log =
-            Log::open(Arc::new(Disk), &new, self.at.clone(), settings, &options).map_err(failed)?;
+        let log = self.open(&new, plan.start, now)?;
         let (mut writer, mut is_whole) = (Writer { log, next: plan.start, now }, !has_damage);
         let end = plan.ends.iter().copied().max().unwrap_or(0);
         while let Some(part) = plan.part_at(writer.next) {

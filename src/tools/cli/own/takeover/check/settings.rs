@@ -139,7 +139,7 @@ pub(crate) fn load(
     if way == Way::In
         && let Some(why) = protection::closed_store(&config)
     {
-        let next = "correct it: the broker would not start. docs/tiered-storage.md has the keys and stores that it takes";
+        let next = "correct it, or the broker does not start: see docs/tiered-storage.md";
         findings.obstacle("tiered", "the remote storage", why, next);
     }
     loaded.files = files(written, config.originals());

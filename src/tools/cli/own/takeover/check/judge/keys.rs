@@ -284,7 +284,7 @@ pub(crate) fn read_otherwise(
     let ours = read(bytes);
     let mut theirs = read(bytes.iter().copied().map(char::from).collect::<String>().as_bytes());
     if way == Way::In && bytes.starts_with(marks[0]) {
-        let cause = "Kafka takes the byte-order mark for a part of this name and ignores the setting. Vltava would use it";
+        let cause = "Kafka ignores this setting because of the byte-order mark before it, and Vltava would use it";
         let next = "save the file without the mark, and take the setting out unless you mean it";
         for name in ours.keys().filter(|name| name.is_ascii() && !theirs.contains_key(*name)) {
             findings.obstacle("encoding", name, cause, next);

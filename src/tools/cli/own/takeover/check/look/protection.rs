@@ -48,7 +48,7 @@ pub(crate) fn look(config: &Config) -> Protection {
     found
 }
 
-/// The reason why valid settings of remote storage do not open: its keys, its authorities, its directory. Sends nothing.
+/// The reason why remote storage with valid settings does not open, such as a wrong key. Sends nothing.
 pub(crate) fn closed_store(config: &Config) -> Option<String> {
     if !config.is_broker() || !config.remote_log_storage_system_enable() {
         return None;
