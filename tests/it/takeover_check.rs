@@ -213,6 +213,10 @@ fn obstacles_in_the_settings_are_found() {
         ("setting", "log.segment.bytes", |it| it.set("log.segment.bytes=1000")),
         ("setting", "replica.fetch.wait.max.ms", |it| it.set("replica.fetch.wait.max.ms=99000")),
         ("encoding", "broker.rack", |it| it.set("broker.rack=Köln")),
+        ("encoding", "log.retention.hours", |it| {
+            let old = fs::read_to_string(it.path("server.properties")).expect("it is there");
+            it.put("server.properties", format!("\u{feff}log.retention.hours=1\r\n{old}"));
+        }),
         ("protection", "PKCS11", |it| {
             it.set(&format!("{TLS}\nssl.keystore.type=PKCS11\nssl.keystore.location=$STORES/java-ec.p12\nssl.keystore.password=hunter2"))
         }),
@@ -269,6 +273,14 @@ fn obstacles_in_the_directories_are_found() {
         }),
         ("old-format", "topic orders", |it| it.segment(0, OLD_RECORD)),
         ("old-format", "topic orders", |it| it.segment(0, &[&batch(), OLD_RECORD].concat())),
+        ("tiered", "is no directory", |it| {
+            it.set(
+                "remote.log.storage.system.enable=true\nrsm.config.chunk.size=4194304\n\
+                 rsm.config.storage.root=$DIR/none\n\
+                 remote.log.storage.manager.class.name=io.aiven.kafka.tieredstorage.RemoteStorageManager\n\
+                 rsm.config.storage.backend.class=io.aiven.kafka.tieredstorage.storage.filesystem.FileSystemStorage",
+            )
+        }),
         ("damage", "at byte 0", |it| {
             let mut bytes = batch();
             bytes[65] ^= 1;

@@ -15,6 +15,7 @@ use super::survey::{Survey, batches, is_damage, name};
 use crate::archive::{Archive, Error, SegmentKey};
 use crate::cli::own::command::Failure;
 use crate::clock::Clock;
+use crate::encryption::MasterKeys;
 use crate::log::files::disk::Disk;
 use crate::log::files::{Durability, Files as _, replace};
 use crate::log::producers::snapshot;
@@ -33,6 +34,8 @@ pub(super) struct Target<'a> {
     dir: &'a Path,
     at: &'a TopicPartition,
     id: TopicId,
+    /// The master key for its records, and the keys that have it.
+    pub(super) master: Option<(Arc<str>, MasterKeys)>,
 }
 
 fn about(path: &Path) -> impl Fn(io::Error) -> Failure {
@@ -56,7 +59,7 @@ impl<'a> Target<'a> {
             None => Err("it has no topic id"),
             // Other replicas may have the same offsets, with the real epochs and markers.
             Some(id) if id == source => Err("it belongs to the topic that has made these copies"),
-            Some(id) => Ok(Self { dir, at, id }),
+            Some(id) => Ok(Self { dir, at, id, master: None }),
         })
     }
 
@@ -84,6 +87,19 @@ impl<'a> Target<'a> {
         outcome
     }
 
+    /// Makes the new log in `dir`.
+    fn open(&self, dir: &Path, log_start_offset: Offset, now: Millis) -> Result<Log, Failure> {
+        let owner = Owner { topic_id: Some(self.id), leader_epoch: None };
+        let (encryption_key, keys) = self.master.clone().unzip();
+        let master_keys = keys.unwrap_or_default();
+        let options =
+            OpenOptions { log_start_offset, owner, master_keys, now, ..OpenOptions::default() };
+        let settings =
+            LogSettings { segment_ms: Millis::MAX, encryption_key, ..LogSettings::default() };
+        Log::open(Arc::new(Disk), dir, self.at.clone(), Arc::new(settings), &options)
+            .map_err(failed)
+    }
+
     async fn fill_aside(
         &self,
         aside: &Path,
@@ -100,12 +116,7 @@ impl<'a> Target<'a> {
         }
         let Survey { keys, mut plan, has_damage, .. } = survey;
         let (new, now) = (aside.join(names::partition(self.at)), Clock::System.now());
-        let owner = Owner { topic_id: Some(self.id), leader_epoch: None };
-        let options =
-            OpenOptions { log_start_offset: plan.start, owner, now, ..OpenOptions::default() };
-        let settings = Arc::new(LogSettings { segment_ms: Millis::MAX, ..LogSettings::default() });
-        let log =
-            Log::open(Arc::new(Disk), &new, self.at.clone(), settings, &options).map_err(failed)?;
+        let log = self.open(&new, plan.start, now)?;
         let (mut writer, mut is_whole) = (Writer { log, next: plan.start, now }, !has_damage);
         let end = plan.ends.iter().copied().max().unwrap_or(0);
         while let Some(part) = plan.part_at(writer.next) {

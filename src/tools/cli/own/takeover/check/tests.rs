@@ -60,7 +60,22 @@ fn a_plain_cluster_of_each_release_has_no_obstacle() {
 #[test]
 fn each_obstacle_of_a_cluster_is_found_alone() {
     type Plant = fn(&mut Facts);
-    let planted: [(Plant, &str); 13] = [
+    let planted: [(Plant, &str); 15] = [
+        (
+            |it| {
+                drop(it.topics.insert("t".into(), settings(&[("confluent.tier.enable", "TRUE ")])))
+            },
+            "tiered: topic t: confluent.tier.enable",
+        ),
+        (
+            |it| {
+                drop(
+                    it.files
+                        .insert(2, settings(&[("principal.builder.class", "org.apache.kafka.B")])),
+                )
+            },
+            "plug-in: principal.builder.class of broker 2",
+        ),
         (
             |it| _ = it.releases.insert(2, 20),
             "release: node 2: Vltava does not run beside Kafka 3.8",
@@ -155,6 +170,24 @@ fn the_way_back_loses_the_registry_and_the_validation() {
     assert_eq!(found.len(), 2, "{found:?}");
     assert!(found[0].starts_with("validation: topic a: "), "{found:?}");
     assert!(found[1].starts_with("own-setting: schema.registry.listener of broker 2"), "{found:?}");
+}
+
+#[test]
+fn a_harmless_value_in_the_file_does_not_hide_a_dynamic_master_key() {
+    let (mut facts, mut findings) = (cluster("4.4"), Findings::default());
+    facts.dynamic.insert(None, settings(&[("log.encryption.key", "k")]));
+    let known = settings(&[("log.encryption.key", "none")]);
+    judge::cluster::judge(&facts, Way::Back(None), &known, &mut findings);
+    assert_eq!(findings.of(Level::Obstacle).count(), 1);
+}
+
+#[test]
+fn a_node_whose_files_were_not_read_does_not_pass() {
+    let mut findings = Findings::default();
+    findings.unchecked("cluster", "the cluster", "nobody was asked", "");
+    assert_eq!(exit_code(&findings, true), 0);
+    findings.unchecked("directory", "/data", "this user may not read all of it", "");
+    assert_eq!(exit_code(&findings, true), UNANSWERED);
 }
 
 #[test]
