@@ -2,7 +2,6 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,6 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use super::logins::Users;
 use super::service::Service;
+use super::strangers::{Strangers, Visit};
 use crate::api::schemas::Registry;
 use crate::http::Stream;
 use crate::net::limits::{Bounds, ConnectionLimits};
@@ -24,7 +24,7 @@ use crate::supervision::{DeathWatch, Stop};
 use crate::transport::Admission;
 use crate::{blocking, tls};
 
-/// How many connections there may be; more wait.
+/// How many connections there may be. Then strangers give way, or more wait.
 const CONNECTIONS_MAX: usize = 4_096;
 /// How many of them one address may have; more are closed.
 const PER_ADDRESS_MAX: usize = CONNECTIONS_MAX / 2;
@@ -120,6 +120,7 @@ async fn accept(spec: GatewaySpec) -> io::Result<()> {
         listeners: HashMap::new(),
         request_bytes: None,
     });
+    let mut strangers = Strangers::default();
     loop {
         let Ok(place) = places.clone().acquire_owned().await else { return Ok(()) };
         let (stream, peer) = match listener.accept().await {
@@ -134,17 +135,24 @@ async fn accept(spec: GatewaySpec) -> io::Result<()> {
             tracing::debug!(%peer, "this address has too many connections to the schema registry");
             continue;
         };
-        let service = service.clone();
+        if places.available_permits() == 0 {
+            strangers.dismiss_one();
+        }
+        let (service, visit) = (service.clone(), strangers.add(peer.ip().to_canonical()));
         actix_rt::spawn(async move {
             let _places = (place, counted);
-            if let Err(error) = attend(stream, peer, &service).await {
+            let ended = tokio::select! {
+                ended = attend(stream, &visit, &service) => ended,
+                () = visit.dismissal.notified() => Err(io::Error::other("the listener is full")),
+            };
+            if let Err(error) = ended {
                 tracing::debug!(%peer, %error, "a connection to the schema registry has ended");
             }
         });
     }
 }
 
-async fn attend(stream: TcpStream, peer: SocketAddr, service: &Service) -> io::Result<()> {
+async fn attend(stream: TcpStream, visit: &Rc<Visit>, service: &Service) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let (stream, certified): (Box<dyn Stream>, _) = match &service.spec.tls {
         None => (Box::new(stream), None),
@@ -157,7 +165,7 @@ async fn attend(stream: TcpStream, peer: SocketAddr, service: &Service) -> io::R
             (Box::new(stream), named.map(|name| Principal::of(&name)))
         }
     };
-    service.serve(stream, peer.ip().to_canonical(), certified).await.map_err(io::Error::other)
+    service.serve(stream, visit.clone(), certified).await.map_err(io::Error::other)
 }
 
 /// Reads certificates again that have changed.

@@ -8,9 +8,11 @@
 //!
 //! - Where any listener of the broker asks who its clients are, so does this one, unless a setting says otherwise.
 //! - No body is read before the login. Bodies, unread answers and connections are bounded.
+//! - Connections without a login cannot keep a user out: see `strangers`.
 //! - A password is never kept, written or logged.
 //! - It has a thread of its own, so that no request slows the clients of Kafka's protocol.
 
 pub mod actor;
 pub mod logins;
 mod service;
+mod strangers;

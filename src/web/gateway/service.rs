@@ -1,6 +1,6 @@
 //! Answers the requests of one connection: finds out who sends them, reads their bodies, and asks the registry.
 
-use std::net::IpAddr;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,6 +9,7 @@ use tokio::time::{Instant, timeout};
 
 use super::actor::GatewaySpec;
 use super::logins::{Logins, is_secured};
+use super::strangers::Visit;
 use crate::api::schemas::Caller;
 use crate::http::{self, Body, Head, Limits, Reply, Stream, Unread, Upload};
 use crate::metrics::Page;
@@ -52,7 +53,7 @@ pub(super) struct Service {
 
 /// The facts of a connection.
 struct Peer {
-    address: IpAddr,
+    visit: Rc<Visit>,
     /// The principal of requests without a login: that of its certificate, or nobody where that is enough.
     principal: Option<Principal>,
 }
@@ -76,7 +77,7 @@ impl Service {
     pub(super) async fn serve(
         &self,
         stream: Box<dyn Stream>,
-        address: IpAddr,
+        visit: Rc<Visit>,
         certified: Option<Principal>,
     ) -> Result<(), String> {
         // Listeners may be added while the broker runs.
@@ -84,7 +85,7 @@ impl Service {
         let is_open = config.schema_registry_allow_anonymous()
             || self.logins.is_none() && !is_secured(&config);
         let peer =
-            &Peer { address, principal: certified.or_else(|| is_open.then(Principal::anonymous)) };
+            &Peer { visit, principal: certified.or_else(|| is_open.then(Principal::anonymous)) };
         http::serve(stream, LIMITS, &|head, upload| Box::pin(self.answer(head, upload, peer))).await
     }
 
@@ -119,7 +120,8 @@ impl Service {
         }
         let principal = match (&self.logins, head.header("Authorization")) {
             (Some(logins), Some(header)) => {
-                let known = logins.log_in(self.spec.registry.context(), header, peer.address).await;
+                let known =
+                    logins.log_in(self.spec.registry.context(), header, peer.visit.address).await;
                 known.ok_or("Unauthorized: the user, the password or the token is wrong")
             }
             (Some(_), None) => {
@@ -128,8 +130,12 @@ impl Service {
             (None, _) => peer.principal.clone().ok_or("Unauthorized: show a client certificate"),
         };
         let principal = principal.map_err(|why| Answer::error(40101, why))?;
+        let is_anonymous = principal.as_str() == Principal::anonymous().as_str();
+        if !is_anonymous {
+            peer.visit.has_user.set(true);
+        }
         // `schema.registry.allow.anonymous` opens the schemas, never the records.
-        if Rest::serves(&head.path) && principal.as_str() == Principal::anonymous().as_str() {
+        if Rest::serves(&head.path) && is_anonymous {
             let config = self.spec.registry.context().config.load_full();
             if self.logins.is_some() || is_secured(&config) {
                 return Err(Answer::error(
@@ -138,7 +144,7 @@ impl Service {
                 ));
             }
         }
-        Ok(Caller { principal, address: peer.address })
+        Ok(Caller { principal, address: peer.visit.address })
     }
 
     /// Refuses the requests that a foreign page makes a browser send. By a name of its own that leads here (DNS
