@@ -153,11 +153,9 @@ impl Service {
         let names = &self.spec.host_names;
         let is_listed = |origin: &str| names.iter().any(|name| name.eq_ignore_ascii_case(origin));
         let is_foreign = head.header("Origin").is_some() && !head.origin().is_some_and(is_listed);
-        let is_browser =
-            head.header("User-Agent").is_some_and(|agent| agent.starts_with("Mozilla/"));
         // A foreign name has neither this certificate nor the browser's password for this listener.
         let is_exposed = self.spec.tls.is_none() && !logs_in(head, self.logins.is_some());
-        if is_foreign || is_browser && is_exposed && !head.has_own_host(names) {
+        if is_foreign || is_browser(head) && is_exposed && !head.has_own_host(names) {
             let name = head.origin().filter(|_| is_foreign).unwrap_or(head.host());
             let why = format!(
                 "Browsers may not ask by the name {name:?}: add it to schema.registry.host.names"
@@ -207,6 +205,15 @@ impl Service {
         let request = Request { takes_new_fields, ..Request::new(method, &head.target(), body) };
         Ok(self.spec.registry.call(caller, request).await)
     }
+}
+
+/// Whether a browser has sent it. A page can set `User-Agent`, but it can neither leave out `Accept-Language` nor add a
+/// header that begins with `Sec-`. Node's `fetch` sends a language too, and a mode without a site, as no browser does.
+fn is_browser(head: &Head) -> bool {
+    let has = |name: &'static str| head.header(name).is_some();
+    head.header("User-Agent").is_some_and(|agent| agent.starts_with("Mozilla/"))
+        || has("Sec-Fetch-Site")
+        || has("Accept-Language") && !has("Sec-Fetch-Mode")
 }
 
 /// Whether the request is served only if its login is right. Without users nobody checks the header, and a page may
@@ -259,5 +266,14 @@ mod tests {
         let bare = || Head::new("GET", "/subjects");
         let head = bare().with(&[("Authorization", "x")]);
         assert!(logs_in(&head, true) && !logs_in(&head, false) && !logs_in(&bare(), true));
+    }
+
+    #[test]
+    fn a_page_cannot_hide_its_browser() {
+        let with = |headers: &[(&str, &str)]| is_browser(&Head::new("GET", "/").with(headers));
+        let (agent, language) = (("User-Agent", "node"), ("Accept-Language", "*"));
+        let (mode, site) = (("Sec-Fetch-Mode", "cors"), ("Sec-Fetch-Site", "same-origin"));
+        assert!(with(&[agent, language]) && with(&[agent, language, mode, site]));
+        assert!(!with(&[agent]) && !with(&[agent, language, mode]));
     }
 }
