@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 
 use crate::catalog::escaped;
@@ -18,6 +18,7 @@ use crate::client::consumer::{Reset, Settings, Start, Subject};
 use crate::client::offsets::{EARLIEST, LATEST};
 use crate::config::Config;
 use crate::java::Pattern;
+use crate::principal::Principal;
 use crate::rest::call::{Answer, Call, number};
 use crate::rest::clients::CLIENT_ID;
 use crate::rest::failure::Failure;
@@ -27,6 +28,8 @@ use crate::rest::room::Few;
 use crate::rest::time::Time;
 use crate::types::{Offset, PartitionId, TopicPartition, Uuid};
 
+/// A user with so many instances gets none of the last quarter of the places.
+const FEW_INSTANCES: usize = 8;
 /// How many orders may wait for an instance.
 const ORDERS_MAX: usize = 8;
 /// The longest body of a call, and the longest name or pattern. An instance keeps them.
@@ -58,6 +61,8 @@ pub(in crate::rest) struct Instances {
     open: RefCell<HashMap<Key, Handle>>,
     /// An instance has its place until it has left its group.
     places: Arc<Semaphore>,
+    /// The places that are kept for users with few instances.
+    reserve: usize,
     life: Duration,
 }
 
@@ -67,7 +72,21 @@ impl Instances {
         let life = Duration::from_millis(
             u64::try_from(config.rest_consumer_instance_timeout_ms()).unwrap_or(0),
         );
-        Self { open: RefCell::default(), places: Arc::new(Semaphore::new(places)), life }
+        let (reserve, places) = (places / 4, Arc::new(Semaphore::new(places)));
+        Self { open: RefCell::default(), places, reserve, life }
+    }
+
+    /// A place for a user who has `own` instances. Without logins all clients are one user, who may have all places.
+    fn place(&self, user: &str, own: usize) -> Result<OwnedSemaphorePermit, Failure> {
+        let has_many = own >= FEW_INSTANCES && user != Principal::anonymous().as_str();
+        let why = if has_many && (1..=self.reserve).contains(&self.places.available_permits()) {
+            "The last quarter of rest.consumer.instances.max is kept for users with few instances."
+        } else if let Ok(place) = self.places.clone().try_acquire_owned() {
+            return Ok(place);
+        } else {
+            "This broker has as many consumer instances as rest.consumer.instances.max allows."
+        };
+        Err(Failure::new(429, why))
     }
 }
 
@@ -167,13 +186,8 @@ pub(super) async fn create(call: &Call<'_>, group: &str) -> Result<Answer, Failu
     if open.contains_key(&key) {
         return Err(Failure::new(40902, "The group has an instance of this name already."));
     }
-    let full = |_| {
-        Failure::new(
-            429,
-            "This broker has as many consumer instances as rest.consumer.instances.max allows.",
-        )
-    };
-    let place = instances.places.clone().try_acquire_owned().map_err(full)?;
+    let own = open.keys().filter(|other| other.0 == key.0).count();
+    let place = instances.place(&key.0, own)?;
     let (registry, caller) = (call.shared.registry.clone(), call.caller.clone());
     let connect = Box::new(move || registry.cluster(&caller, CLIENT_ID.to_owned()));
     let (cluster, schemas) = (connect(), call.shared.schemas(call.caller));
@@ -405,5 +419,18 @@ mod tests {
     fn timestamps_commit_nothing() {
         let asked = Offsets { offsets: None, timestamps: Some(Few(Vec::new())) };
         assert_eq!(commits(asked).map_err(|failure| failure.code), Err(400));
+    }
+
+    #[test]
+    fn one_user_leaves_places_for_others() {
+        let places = Arc::new(Semaphore::new(40));
+        let instances =
+            Instances { open: RefCell::default(), places, reserve: 10, life: Duration::ZERO };
+        let take_all = |user: &str| -> Vec<OwnedSemaphorePermit> {
+            (0..100).map_while(|own| instances.place(user, own).ok()).collect()
+        };
+        assert_eq!(take_all(Principal::anonymous().as_str()).len(), 40);
+        let taken = ["User:a", "User:b", "User:c"].map(take_all);
+        assert_eq!(taken.map(|places| places.len()), [30, 8, 2]);
     }
 }
