@@ -37,7 +37,8 @@ impl Request {
     pub fn is_quick(&self) -> bool {
         self.method == "GET"
             && self.matches(|parts, target| {
-                let is_list = matches!(parts, ["schemas" | "subjects"] | [.., "referencedby"]);
+                let is_list =
+                    matches!(parts, ["schemas" | "subjects" | "contexts"] | [.., "referencedby"]);
                 !is_list && target.value("format").is_none()
             })
     }

@@ -94,11 +94,14 @@ pub(super) fn check_unreferenced(
         for reference in &referrer.content.references {
             let (subject, number) = (reference.subject_from(&referrer.subject), reference.version);
             if places.contains(&(subject.as_str(), number)) {
-                let id = referrer.id;
+                let first = match call.rights.sees(&referrer.subject) {
+                    true => format!("the schema with the id {}", referrer.id),
+                    false => "the schemas that refer to it".to_owned(),
+                };
                 return Err(Fault::new(
                     42206,
                     format!(
-                        "One or more references exist to the schema {{subject={subject},version={number}}}: delete the schema with the id {id} first"
+                        "One or more references exist to the schema {{subject={subject},version={number}}}: delete {first} first"
                     ),
                 ));
             }

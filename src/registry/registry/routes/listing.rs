@@ -120,12 +120,24 @@ pub(super) fn referrers(call: &Call<'_>, name: &str, number: &str) -> Result<Val
     let version = reading::find_version(call, (name, number), true)?;
     let found = call.state.referrers(&version.subject).into_iter();
     let found = found.filter(|(one, to)| *to == version.number && is_wanted(call, one.is_deleted));
+    let found = found.filter(|(referrer, _)| call.rights.sees(&referrer.subject));
     let ids: BTreeSet<_> = found.map(|(referrer, _)| referrer.id).collect();
     Ok(call.target.page(ids.into_iter(), ALL)?.collect())
 }
 
+/// The default context, and those that the sender may read, as a whole or in one subject.
 pub(super) fn contexts(call: &Call<'_>) -> Result<Value, Fault> {
     let prefix = call.target.value("contextPrefix").unwrap_or_default();
-    let found = call.state.contexts().filter(|context| context.starts_with(prefix));
+    let mut visible = BTreeSet::from([names::DEFAULT]);
+    for (subject, _) in call.state.subjects() {
+        let context = names::context_of(subject);
+        if !visible.contains(context) && call.rights.sees(subject) {
+            visible.insert(context);
+        }
+    }
+    let found = call.state.contexts().filter(|context| {
+        context.starts_with(prefix)
+            && (visible.contains(*context) || call.rights.sees(&names::join(context, "")))
+    });
     Ok(call.target.page(found, ALL)?.collect())
 }

@@ -183,3 +183,19 @@ fn nothing_is_told_of_the_subjects_of_others() {
     assert_eq!(registry.register("my-b", &referring("B", "Secret"))["error_code"], 40301);
     assert_eq!(registry.with("PUT /config/my-c", &json!({"alias": "Secret"}))["error_code"], 40301);
 }
+
+#[test]
+fn contexts_and_referrers_are_shown_only_to_their_readers() {
+    let mut registry = Registry::default();
+    registry.register("A", &record("A", &[]));
+    registry.register("B", &referring("B", "A"));
+    registry.register(":.x:s", &record("X", &[]));
+    registry.register(":.y:s", &record("Y", &[]));
+    registry.owns = ":.x:s";
+    assert_eq!(registry.ask("GET /contexts"), json!([".", ".x"]));
+    registry.owns = "A";
+    assert_eq!(registry.ask("GET /subjects/A/versions/1/referencedby"), json!([]));
+    let refusal = registry.ask("DELETE /subjects/A/versions/1");
+    assert_eq!(refusal["error_code"], 42206);
+    assert!(!refusal.to_string().contains("the id"), "{refusal}");
+}
