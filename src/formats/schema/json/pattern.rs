@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use fancy_regex::{Error, Expr, ParseError, Regex, RegexBuilder};
+use fancy_regex::{Assertion, Error, Expr, ParseError, Regex, RegexBuilder};
 
 use crate::schema::misfit::short;
 
@@ -31,6 +31,19 @@ struct Compiled {
     regex: Regex,
     /// The work for a match, and for 64 bytes of text.
     work: (usize, usize),
+    /// Its states. At worst an automaton visits all of them for each byte, and 64 such visits count as 1.
+    states: usize,
+    /// Whether it may read the text anew from each position.
+    rereads: bool,
+}
+
+impl Compiled {
+    /// The most work for a text of this length.
+    fn work_for(&self, bytes: usize) -> usize {
+        let passes = if self.rereads { bytes } else { 1 };
+        let rate = self.work.1.max(self.states.saturating_mul(passes));
+        self.work.0 + bytes.saturating_mul(rate) / 64
+    }
 }
 
 impl Patterns {
@@ -62,7 +75,7 @@ impl Patterns {
         let compiled = compiled.get_or_init(|| self.compile(source)).as_ref();
         let compiled = compiled
             .ok_or_else(|| failed("is too large, or has a syntax that is not supported"))?;
-        let is_allowed = spend(compiled.work.0 + text.len().saturating_mul(compiled.work.1) / 64);
+        let is_allowed = spend(compiled.work_for(text.len()));
         let found = is_allowed.then(|| compiled.regex.is_match(text).ok()).flatten();
         found.ok_or_else(|| failed("takes too long"))
     }
@@ -73,6 +86,7 @@ impl Patterns {
         let tree = Expr::parse_tree(&source).ok()?;
         let pieces = backtracking_parts(&tree.expr);
         let folding = wide_folds(&tree.expr).saturating_mul(FOLD_COST);
+        let (states, rereads) = (states(&tree.expr), pieces.is_some() && !looks_once(&tree.expr));
         SIZES.into_iter().find_map(|size| {
             let cost = size.saturating_mul(pieces.unwrap_or(1)).saturating_add(folding);
             let pay = |spent: usize| spent.checked_add(cost).filter(|all| *all <= ALL_SIZES_MAX);
@@ -82,7 +96,7 @@ impl Patterns {
             let regex = builder.delegate_dfa_size_limit(size).build().ok()?;
             let per_text = size / SIZES[0];
             let work = if pieces.is_some() { (300, 512 * per_text) } else { (1, 4 * per_text) };
-            Some(Box::new(Compiled { regex, work }))
+            Some(Box::new(Compiled { regex, work, states, rereads }))
         })
     }
 }
@@ -102,6 +116,30 @@ fn backtracking_parts(root: &Expr) -> Option<usize> {
         left.extend(expr.children_iter());
     }
     (!is_plain).then_some(count + 1)
+}
+
+/// The number of parts of an expression, with its counted repetitions written out.
+fn states(root: &Expr) -> usize {
+    let (mut left, mut count) = (vec![(root, 1_usize)], 0_usize);
+    while let Some((expr, times)) = left.pop() {
+        count = count.saturating_add(times);
+        let copies = match expr {
+            Expr::Repeat { lo, hi, .. } if *hi == usize::MAX => (*lo).max(1),
+            Expr::Repeat { hi, .. } => *hi,
+            _ => 1,
+        };
+        left.extend(expr.children_iter().map(|child| (child, times.saturating_mul(copies))));
+    }
+    count
+}
+
+/// Whether an expression looks around only right behind its `^`, as in `^(?=.*a)(?!b).+`. Each piece then runs once.
+fn looks_once(root: &Expr) -> bool {
+    let Expr::Concat(parts) = root else { return false };
+    let [Expr::Assertion(Assertion::StartText), rest @ ..] = parts.as_slice() else { return false };
+    let looks = rest.iter().take_while(|part| matches!(part, Expr::LookAround(..))).count();
+    let inner = rest[..looks].iter().flat_map(|look| look.children_iter());
+    inner.chain(&rest[looks..]).all(|piece| backtracking_parts(piece).is_none())
 }
 
 /// The number of parts of classes that ignore case and may reach beyond ASCII: escapes, inner classes, other letters.

@@ -301,3 +301,14 @@ fn wide_classes_that_ignore_case_are_counted() {
     assert!(validate(&with(r"\p{L}{0}"), &json!("a")).unwrap_err().contains("too large"));
     assert_eq!(validate(&with("[a-z]"), &json!("A".repeat(300))), Ok(()));
 }
+
+#[test]
+fn a_match_pays_for_its_states_and_for_each_pass_over_the_text() {
+    let check = |pattern: &str, bytes: usize| {
+        validate(&parse(&json!({"pattern": pattern})), &json!("a".repeat(bytes)))
+    };
+    assert!(check("[ab]*a[ab]{1000}c", 1_000_000).unwrap_err().contains("too long"));
+    assert!(check("(?=a*b)", 15_000).unwrap_err().contains("too long"));
+    assert_eq!(check("^[a-z]+$", 1_000_000), Ok(()));
+    assert_eq!(check("^(?!b)[a-z]+$", 15_000), Ok(()));
+}
