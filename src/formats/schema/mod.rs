@@ -19,6 +19,7 @@ mod json;
 mod limits;
 mod misfit;
 mod protobuf;
+mod record_names;
 #[cfg(test)]
 mod tests;
 
@@ -30,6 +31,7 @@ use avro::AvroSchema;
 use json::JsonSchema;
 pub use limits::TEXT_BYTES_MAX;
 use protobuf::ProtobufSchema;
+pub use record_names::RecordNames;
 
 /// The language of a schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -245,6 +247,15 @@ impl Schema {
             Parsed::Protobuf(schema) => schema.record_name(indexes),
             Parsed::Json(schema) => schema.record_name(),
         }
+    }
+
+    /// The names of all its records.
+    pub fn record_names(&self) -> RecordNames {
+        let package = match &self.0 {
+            Parsed::Protobuf(schema) => Some(schema.named_package()),
+            _ => None,
+        };
+        RecordNames { format: self.format(), first: self.record_name(&[]), package }
     }
 
     /// The most memory that it has taken since it was parsed. A short pattern can become a large automaton.

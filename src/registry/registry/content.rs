@@ -9,7 +9,7 @@ use super::contract::{Metadata, Rules};
 use super::fault::Fault;
 use super::json::{self, Object};
 use super::names;
-use crate::schema::Schema;
+use crate::schema::RecordNames;
 
 /// An MD5. That of a whole content is its guid.
 pub(super) type Hash = [u8; 16];
@@ -133,7 +133,7 @@ pub(super) struct Version {
     /// Computed at the first need; none if the schema cannot be parsed.
     pub(super) prints: OnceLock<Option<Prints>>,
     /// Kept only for a validation that needs the name of a record.
-    pub(super) parsed: OnceLock<Option<Arc<Schema>>>,
+    pub(super) record_names: OnceLock<Option<Arc<RecordNames>>>,
 }
 
 impl Version {
@@ -148,7 +148,7 @@ impl Version {
             stored_hash: None,
             content: Arc::new(content),
             prints: OnceLock::new(),
-            parsed: OnceLock::new(),
+            record_names: OnceLock::new(),
         }
     }
 

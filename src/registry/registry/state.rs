@@ -1,7 +1,7 @@
 //! All that the records of the topic say. A clone is cheap, and later records do not change it.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::collections::{BTreeSet, HashSet};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use imbl::{OrdMap, OrdSet};
 use serde_json::{Value, json};
@@ -12,6 +12,7 @@ use super::json::{self, Object};
 use super::names::{self, DEFAULT, GLOBAL};
 use super::records::{self, Key, Record};
 use super::settings::{Mode, Settings};
+use crate::schema::RecordNames;
 
 /// The most keys that one call of [`State::repairs`] removes.
 const REPAIRS_MAX: usize = 1_000;
@@ -39,6 +40,8 @@ pub struct State {
     /// About the bytes in memory for each key that can be deleted, and their sum.
     weights: OrdMap<Key, usize>,
     bytes: usize,
+    /// The names that versions keep, each once: many small schemas may stand for one large import. Clones share them.
+    record_names: Arc<Mutex<HashSet<Arc<RecordNames>>>>,
 }
 
 fn place(list: &[Arc<Version>], version: &Version) -> Result<usize, usize> {
@@ -263,6 +266,18 @@ impl State {
     /// About the bytes that it takes in memory.
     pub(super) const fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// The one copy of these names. Those that no version keeps any more are forgotten.
+    pub(super) fn shared(&self, names: RecordNames) -> Arc<RecordNames> {
+        let mut all = self.record_names.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(known) = all.get(&names) {
+            return known.clone();
+        }
+        all.retain(|known| Arc::strong_count(known) > 1);
+        let names = Arc::new(names);
+        all.insert(names.clone());
+        names
     }
 
     /// The number of different schemas.

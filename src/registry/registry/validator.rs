@@ -35,10 +35,12 @@ impl Unparsed {
         self.0.is_empty()
     }
 
-    /// Parses them, and keeps the results for later checks. This may take long.
+    /// Parses them one by one, and keeps only the names of their records for later checks. This may take long.
     pub fn parse(&self, state: &State) {
         for version in self.0.values() {
-            version.parsed.get_or_init(|| parse_stored(state, version).ok().map(Arc::new));
+            version.record_names.get_or_init(|| {
+                Some(state.shared(parse_stored(state, version).ok()?.record_names()))
+            });
         }
     }
 }
@@ -134,16 +136,16 @@ impl<'a> Validator<'a> {
         version: &Arc<Version>,
         prefix: &mut Vec<u8>,
     ) -> Result<String, String> {
-        let Some(parsed) = version.parsed.get() else {
+        let Some(known) = version.record_names.get() else {
             self.unparsed.0.insert((version.subject.clone(), version.number), version.clone());
             return Err("its schema is not loaded yet".to_owned());
         };
-        let schema = parsed.as_ref().ok_or("its schema cannot be parsed")?;
-        let (indexes, _) = frame.payload(schema.format()).map_err(|error| error.message)?;
+        let known = known.as_ref().ok_or("its schema cannot be parsed")?;
+        let (indexes, _) = frame.payload(known.format).map_err(|error| error.message)?;
         prefix.clear();
-        framing::write_prefix(frame.id, schema.format(), &indexes, prefix);
+        framing::write_prefix(frame.id, known.format, &indexes, prefix);
         let unnamed = "its schema names no record, which the subject name strategy needs";
-        schema.record_name(&indexes).ok_or_else(|| unnamed.to_owned())
+        known.get(&indexes).ok_or_else(|| unnamed.to_owned())
     }
 
     fn miss(&mut self, id: SchemaId, why: String) -> String {

@@ -41,10 +41,11 @@ use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use serde_json::Value;
 
+use super::record_names::Named;
 use super::{Incompatibility, Reference, SchemaError, Strictness};
 use names::{Names, Scope};
 use print::Extensions;
-use tree::File;
+use tree::{File, Message};
 
 type Result<T> = std::result::Result<T, SchemaError>;
 
@@ -115,6 +116,11 @@ impl ProtobufSchema {
             return Some(package.child(&file.enums.first()?.name).full_name());
         }
         Some(self.message_at(indexes).ok()?.full_name())
+    }
+
+    pub(super) fn named_package(&self) -> Named {
+        let (file, package) = self.records();
+        named(package.full_name(), &file.messages)
     }
 
     pub(super) fn message_indexes(&self, full_name: &str) -> Option<Vec<i32>> {
@@ -193,6 +199,11 @@ impl ProtobufSchema {
         }
         Ok(scope)
     }
+}
+
+fn named(name: String, messages: &[Arc<Message>]) -> Named {
+    let inner = messages.iter().map(|message| named(message.name.clone(), &message.messages));
+    Named { name, inner: inner.collect() }
 }
 
 /// Reads a text or a descriptor. A text with a declaration is never base64, because it has a semicolon or a brace.

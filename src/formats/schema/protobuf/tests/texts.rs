@@ -206,4 +206,10 @@ fn indexes_count_messages_only() {
 
     let wrapper = parse(&proto3("import public \"google/type/date.proto\";"));
     assert_eq!(wrapper.record_name(&[0]).unwrap(), "google.type.Date");
+
+    for schema in [schema, wrapper, parse(&proto3("message A { message B {} }"))] {
+        for indexes in [&[][..], &[0], &[0, 0], &[1], &[0, 1], &[-1]] {
+            assert_eq!(schema.record_names().get(indexes), schema.record_name(indexes));
+        }
+    }
 }
