@@ -33,6 +33,8 @@ const CACHED_MAX: usize = 512;
 const CACHED_BYTES_MAX: usize = 4 << 20;
 /// The memory that they may take on top of that while they are used.
 const GROWN_BYTES_MAX: usize = 256 << 20;
+/// The memory of schemas at which a call uses those that it has, before it fetches more.
+pub const HELD_BYTES_MAX: usize = 256 << 20;
 
 /// The way to a registry.
 pub trait Source {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
-use super::{Catalog, Refusal, Source};
+use super::{Catalog, HELD_BYTES_MAX, Refusal, Source};
 use crate::schema::framing::{Frame, SchemaId};
 use crate::schema::{Format, Schema};
 
@@ -50,6 +50,13 @@ impl Readers {
             ..refusal
         });
         outcome(self.0.entry(id).or_insert(fetched))
+    }
+
+    /// Whether its schemas take so much memory that no more should be fetched. The two of one record always fit.
+    pub fn is_full(&self) -> bool {
+        let schemas = self.0.values().flatten();
+        let bytes: usize = schemas.map(|schema| schema.parsed_bytes() + schema.grown_bytes()).sum();
+        self.0.len() >= 2 && bytes >= HELD_BYTES_MAX
     }
 
     /// Forgets the ids without a schema, so that they are asked for again.

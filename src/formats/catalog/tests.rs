@@ -115,3 +115,16 @@ fn a_given_schema_is_no_larger_than_a_new_one() {
     let choice = Choice::Given { described, registers: true, normalizes: false };
     assert_eq!(writer(&catalog(&[]), &choice).expect_err("it is too large").status, 422);
 }
+
+#[test]
+fn readers_are_full_with_a_few_large_schemas() {
+    let large = refers(&format!("\"int\"{}", " ".repeat(3 << 20)), &[]);
+    let targets = ["GET /schemas/ids/1", "GET /schemas/ids/2", "GET /schemas/ids/3"];
+    let catalog = catalog(&targets.map(|target| (target, large.clone())));
+    let mut readers = Readers::default();
+    for id in 1..=3 {
+        assert!(!readers.is_full());
+        assert_eq!(now(readers.learn(&catalog, SchemaId::Id(id))), Ok(()));
+    }
+    assert!(readers.is_full());
+}

@@ -59,6 +59,11 @@ impl Writer {
         self.schema.format()
     }
 
+    /// About the most memory that its schema takes while it encodes.
+    pub fn bytes_max(&self) -> usize {
+        self.schema.parsed_bytes() + self.schema.grown_bytes_max()
+    }
+
     /// The bytes of a key or a value that is given as JSON, behind the id of the schema.
     pub fn encode(&self, json: &[u8]) -> Result<Vec<u8>, Refusal> {
         let value = serde_json::from_slice(json);

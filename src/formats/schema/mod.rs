@@ -176,7 +176,10 @@ impl Incompatibility {
 
 /// A parsed schema, with all that it refers to.
 #[derive(Debug)]
-pub struct Schema(Parsed);
+pub struct Schema(Parsed, TextBytes);
+
+/// The size of a text together with those of its references.
+type TextBytes = usize;
 
 #[derive(Debug)]
 enum Parsed {
@@ -195,13 +198,15 @@ impl Schema {
     ) -> Result<Self, SchemaError> {
         limits::check_texts(text, references, strictness)?;
         let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-        Ok(Self(match format {
+        let referred: usize = references.iter().map(|reference| reference.text.len()).sum();
+        let parsed = match format {
             Format::Avro => Parsed::Avro(AvroSchema::parse(text, references, strictness)?.into()),
             Format::Protobuf => {
                 Parsed::Protobuf(ProtobufSchema::parse(text, references, strictness)?.into())
             }
             Format::Json => Parsed::Json(JsonSchema::parse(text, references, strictness)?.into()),
-        }))
+        };
+        Ok(Self(parsed, text.len() + referred))
     }
 
     /// Its language.
@@ -262,6 +267,19 @@ impl Schema {
     pub(crate) fn grown_bytes(&self) -> usize {
         match &self.0 {
             Parsed::Json(schema) => schema.grown_bytes(),
+            _ => 0,
+        }
+    }
+
+    /// About its memory before it grows.
+    pub(crate) fn parsed_bytes(&self) -> usize {
+        1_024 + 32 * self.1
+    }
+
+    /// The limit of [`Self::grown_bytes`].
+    pub(crate) fn grown_bytes_max(&self) -> usize {
+        match &self.0 {
+            Parsed::Json(schema) => schema.grown_bytes_max(),
             _ => 0,
         }
     }

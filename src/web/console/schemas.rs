@@ -1,5 +1,7 @@
 //! Schemas for the pages: subjects with their versions, differences, checks, and records decoded by their schemas.
 
+use std::mem::take;
+
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
@@ -197,16 +199,35 @@ pub(super) async fn decode(
     bytes_max: usize,
 ) -> Result<Vec<Value>, Fault> {
     let (mut readers, mut work) = (Readers::default(), Vec::new());
-    for (at, record) in records.iter_mut().enumerate() {
+    for at in 0..records.len() {
         for part in ["key", "value"] {
-            let Some((header, data)) = record.get_mut(part).and_then(take_framed) else { continue };
+            let Some((header, data)) = records[at].get_mut(part).and_then(take_framed) else {
+                continue;
+            };
             if let Ok(frame) = Frame::read(header.as_deref(), &data) {
                 // The decoding reports a schema that is missing.
                 let _ = readers.learn(schemas, frame.id).await;
                 work.push((at, part, header, data));
             }
         }
+        if readers.is_full() {
+            records = decode_with(schemas, take(&mut readers), take(&mut work), records, bytes_max)
+                .await?;
+        }
     }
+    decode_with(schemas, readers, work, records, bytes_max).await
+}
+
+/// The place of a record, the name of one of its parts, and the header and the data of that.
+type Framed = (usize, &'static str, Option<Vec<u8>>, Vec<u8>);
+
+async fn decode_with(
+    schemas: &Schemas,
+    readers: Readers,
+    work: Vec<Framed>,
+    mut records: Vec<Value>,
+    bytes_max: usize,
+) -> Result<Vec<Value>, Fault> {
     let decoding = move || {
         for (at, part, header, data) in work {
             records[at][part]["schema"] =

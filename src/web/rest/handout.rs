@@ -44,7 +44,7 @@ pub(super) async fn make(
     if matches!(form, Embedded::Schema(_)) {
         let chunks = chunks.clone();
         for id in schemas.source.compute(move || ids(&chunks, bytes_max)).await? {
-            if readers.learn(schemas, id).await.is_err() {
+            if readers.learn(schemas, id).await.is_err() || readers.is_full() {
                 break;
             }
         }

@@ -81,6 +81,10 @@ impl JsonSchema {
         self.patterns.spent()
     }
 
+    pub(super) fn grown_bytes_max(&self) -> usize {
+        self.patterns.budget()
+    }
+
     pub(super) fn record_name(&self) -> Option<String> {
         self.title.clone()
     }

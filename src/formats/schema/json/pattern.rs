@@ -58,6 +58,11 @@ impl Patterns {
         &self.all[id].0
     }
 
+    /// The most memory that its patterns may take.
+    pub(super) fn budget(&self) -> usize {
+        if self.all.is_empty() { 0 } else { ALL_SIZES_MAX }
+    }
+
     /// The part of the budget that compiled patterns have taken.
     pub(super) fn spent(&self) -> usize {
         self.spent.load(Ordering::Relaxed)

@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout};
 
 use super::splitter::Splitter;
 use crate::api::schemas::Caller;
-use crate::catalog::{Choice, Naming, Part, Source as _};
+use crate::catalog::{Choice, HELD_BYTES_MAX, Naming, Part, Source as _};
 use crate::http::Upload;
 use crate::local_registry::Schemas;
 use crate::rest::call::{Answer, Call, STREAM_MAX, from_json, no_body};
@@ -260,18 +260,8 @@ async fn write(
     let mut client = shared.clients.lease(caller).await?;
     let (cluster, producer) = client.parts();
     let target = Target::find(cluster, topic).await?;
-    let mut encoders = Encoders { schemas: shared.schemas(caller), topic, known: HashMap::new() };
-    let mut prepared = Vec::new();
-    for record in records {
-        prepared.push(encoders.prepare(record).await);
-    }
-    let now = shared.clock.now();
-    let encoding = move || {
-        let mut effort = Effort::begin();
-        prepared.into_iter().map(|prepared| encode(prepared?, now, &mut effort)).collect::<Vec<_>>()
-    };
     let mut outgoing = Vec::new();
-    let encoded = encoders.schemas.source.compute(encoding).await?.into_iter().map(|encoded| {
+    let encoded = encode_all(shared, caller, topic, records).await?.into_iter().map(|encoded| {
         encoded.map(|(record, parts)| {
             outgoing.push(record);
             parts
@@ -296,14 +286,49 @@ async fn write(
     Ok(answers.collect())
 }
 
+/// The record to write, and the descriptions of its key and value for the answer.
+type Encoded = (Outgoing, Vec<(Part, Value)>);
+
+/// Encodes records in runs, each with as many schemas as may be held at once.
+async fn encode_all(
+    shared: &Shared,
+    caller: &Caller,
+    topic: &str,
+    records: Vec<Result<Record, Failure>>,
+) -> Result<Vec<Result<Encoded, Failure>>, Failure> {
+    let (mut records, mut encoded) = (records.into_iter().peekable(), Vec::new());
+    let mut begun: Option<Effort> = None;
+    while records.peek().is_some() {
+        let schemas = shared.schemas(caller);
+        let mut encoders = Encoders { schemas, topic, known: HashMap::new(), held_bytes: 0 };
+        let mut prepared = Vec::new();
+        while let Some(record) = records.next_if(|_| encoders.held_bytes < HELD_BYTES_MAX) {
+            prepared.push(encoders.prepare(record).await);
+        }
+        let now = shared.clock.now();
+        let encoding = move || {
+            let mut effort = begun.unwrap_or_else(Effort::begin);
+            let run: Vec<Result<Encoded, Failure>> =
+                prepared.into_iter().map(|prepared| encode(prepared?, now, &mut effort)).collect();
+            (run, effort)
+        };
+        let (run, effort) = encoders.schemas.source.compute(encoding).await?;
+        encoded.extend(run);
+        begun = Some(effort);
+    }
+    Ok(encoded)
+}
+
 /// A record with the encoders of its key and its value.
 type Prepared = (Record, [Option<Encoder>; 2]);
 
-/// The encoders of one group of records. Each schema is looked up once.
+/// The encoders of one run of records. Each schema is looked up once.
 struct Encoders<'a> {
     schemas: Schemas,
     topic: &'a str,
     known: HashMap<(bool, Naming, Choice), Result<Encoder, Failure>>,
+    /// The most memory of their schemas.
+    held_bytes: usize,
 }
 
 impl Encoders<'_> {
@@ -353,17 +378,17 @@ impl Encoders<'_> {
             return known.clone().map(Some);
         }
         let writer = self.schemas.writer((self.topic, part), &key.1, &key.2, None).await;
+        self.held_bytes += writer.as_ref().map_or(0, |writer| writer.bytes_max());
         let encoder = writer.map(|writer| Encoder::Schema(Arc::new(writer))).map_err(Failure::from);
         self.known.entry(key).or_insert(encoder).clone().map(Some)
     }
 }
 
-/// The record to write, and the descriptions of its key and value for the answer.
 fn encode(
     (record, encoders): Prepared,
     now: Millis,
     effort: &mut Effort,
-) -> Result<(Outgoing, Vec<(Part, Value)>), Failure> {
+) -> Result<Encoded, Failure> {
     let headers = record.headers.into_iter().flat_map(|all| all.0).map(|Header { name, value }| {
         let value = value.map(|value| BASE64.decode(value)).transpose();
         Ok((name, value.map_err(|_| Failure::wrong("The value of a header is not in base64."))?))
