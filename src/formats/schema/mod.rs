@@ -19,6 +19,7 @@ mod json;
 mod limits;
 mod misfit;
 mod protobuf;
+mod record_names;
 #[cfg(test)]
 mod tests;
 
@@ -30,6 +31,7 @@ use avro::AvroSchema;
 use json::JsonSchema;
 pub use limits::TEXT_BYTES_MAX;
 use protobuf::ProtobufSchema;
+pub use record_names::RecordNames;
 
 /// The language of a schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -174,7 +176,10 @@ impl Incompatibility {
 
 /// A parsed schema, with all that it refers to.
 #[derive(Debug)]
-pub struct Schema(Parsed);
+pub struct Schema(Parsed, TextBytes);
+
+/// The size of a text together with those of its references.
+type TextBytes = usize;
 
 #[derive(Debug)]
 enum Parsed {
@@ -193,13 +198,15 @@ impl Schema {
     ) -> Result<Self, SchemaError> {
         limits::check_texts(text, references, strictness)?;
         let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-        Ok(Self(match format {
+        let referred: usize = references.iter().map(|reference| reference.text.len()).sum();
+        let parsed = match format {
             Format::Avro => Parsed::Avro(AvroSchema::parse(text, references, strictness)?.into()),
             Format::Protobuf => {
                 Parsed::Protobuf(ProtobufSchema::parse(text, references, strictness)?.into())
             }
             Format::Json => Parsed::Json(JsonSchema::parse(text, references, strictness)?.into()),
-        }))
+        };
+        Ok(Self(parsed, text.len() + referred))
     }
 
     /// Its language.
@@ -247,10 +254,32 @@ impl Schema {
         }
     }
 
+    /// The names of all its records.
+    pub fn record_names(&self) -> RecordNames {
+        let package = match &self.0 {
+            Parsed::Protobuf(schema) => Some(schema.named_package()),
+            _ => None,
+        };
+        RecordNames { format: self.format(), first: self.record_name(&[]), package }
+    }
+
     /// The most memory that it has taken since it was parsed. A short pattern can become a large automaton.
     pub(crate) fn grown_bytes(&self) -> usize {
         match &self.0 {
             Parsed::Json(schema) => schema.grown_bytes(),
+            _ => 0,
+        }
+    }
+
+    /// About its memory before it grows.
+    pub(crate) fn parsed_bytes(&self) -> usize {
+        1_024 + 32 * self.1
+    }
+
+    /// The limit of [`Self::grown_bytes`].
+    pub(crate) fn grown_bytes_max(&self) -> usize {
+        match &self.0 {
+            Parsed::Json(schema) => schema.grown_bytes_max(),
             _ => 0,
         }
     }

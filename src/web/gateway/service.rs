@@ -1,6 +1,6 @@
 //! Answers the requests of one connection: finds out who sends them, reads their bodies, and asks the registry.
 
-use std::net::IpAddr;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,6 +9,7 @@ use tokio::time::{Instant, timeout};
 
 use super::actor::GatewaySpec;
 use super::logins::{Logins, is_secured};
+use super::strangers::Visit;
 use crate::api::schemas::Caller;
 use crate::http::{self, Body, Head, Limits, Reply, Stream, Unread, Upload};
 use crate::metrics::Page;
@@ -52,7 +53,7 @@ pub(super) struct Service {
 
 /// The facts of a connection.
 struct Peer {
-    address: IpAddr,
+    visit: Rc<Visit>,
     /// The principal of requests without a login: that of its certificate, or nobody where that is enough.
     principal: Option<Principal>,
 }
@@ -76,7 +77,7 @@ impl Service {
     pub(super) async fn serve(
         &self,
         stream: Box<dyn Stream>,
-        address: IpAddr,
+        visit: Rc<Visit>,
         certified: Option<Principal>,
     ) -> Result<(), String> {
         // Listeners may be added while the broker runs.
@@ -84,7 +85,7 @@ impl Service {
         let is_open = config.schema_registry_allow_anonymous()
             || self.logins.is_none() && !is_secured(&config);
         let peer =
-            &Peer { address, principal: certified.or_else(|| is_open.then(Principal::anonymous)) };
+            &Peer { visit, principal: certified.or_else(|| is_open.then(Principal::anonymous)) };
         http::serve(stream, LIMITS, &|head, upload| Box::pin(self.answer(head, upload, peer))).await
     }
 
@@ -119,7 +120,8 @@ impl Service {
         }
         let principal = match (&self.logins, head.header("Authorization")) {
             (Some(logins), Some(header)) => {
-                let known = logins.log_in(self.spec.registry.context(), header, peer.address).await;
+                let known =
+                    logins.log_in(self.spec.registry.context(), header, peer.visit.address).await;
                 known.ok_or("Unauthorized: the user, the password or the token is wrong")
             }
             (Some(_), None) => {
@@ -128,8 +130,12 @@ impl Service {
             (None, _) => peer.principal.clone().ok_or("Unauthorized: show a client certificate"),
         };
         let principal = principal.map_err(|why| Answer::error(40101, why))?;
+        let is_anonymous = principal.as_str() == Principal::anonymous().as_str();
+        if !is_anonymous {
+            peer.visit.has_user.set(true);
+        }
         // `schema.registry.allow.anonymous` opens the schemas, never the records.
-        if Rest::serves(&head.path) && principal.as_str() == Principal::anonymous().as_str() {
+        if Rest::serves(&head.path) && is_anonymous {
             let config = self.spec.registry.context().config.load_full();
             if self.logins.is_some() || is_secured(&config) {
                 return Err(Answer::error(
@@ -138,7 +144,7 @@ impl Service {
                 ));
             }
         }
-        Ok(Caller { principal, address: peer.address })
+        Ok(Caller { principal, address: peer.visit.address })
     }
 
     /// Refuses the requests that a foreign page makes a browser send. By a name of its own that leads here (DNS
@@ -147,11 +153,9 @@ impl Service {
         let names = &self.spec.host_names;
         let is_listed = |origin: &str| names.iter().any(|name| name.eq_ignore_ascii_case(origin));
         let is_foreign = head.header("Origin").is_some() && !head.origin().is_some_and(is_listed);
-        let is_browser =
-            head.header("User-Agent").is_some_and(|agent| agent.starts_with("Mozilla/"));
         // A foreign name has neither this certificate nor the browser's password for this listener.
         let is_exposed = self.spec.tls.is_none() && !logs_in(head, self.logins.is_some());
-        if is_foreign || is_browser && is_exposed && !head.has_own_host(names) {
+        if is_foreign || is_browser(head) && is_exposed && !head.has_own_host(names) {
             let name = head.origin().filter(|_| is_foreign).unwrap_or(head.host());
             let why = format!(
                 "Browsers may not ask by the name {name:?}: add it to schema.registry.host.names"
@@ -201,6 +205,15 @@ impl Service {
         let request = Request { takes_new_fields, ..Request::new(method, &head.target(), body) };
         Ok(self.spec.registry.call(caller, request).await)
     }
+}
+
+/// Whether a browser has sent it. A page can set `User-Agent`, but it can neither leave out `Accept-Language` nor add a
+/// header that begins with `Sec-`. Node's `fetch` sends a language too, and a mode without a site, as no browser does.
+fn is_browser(head: &Head) -> bool {
+    let has = |name: &'static str| head.header(name).is_some();
+    head.header("User-Agent").is_some_and(|agent| agent.starts_with("Mozilla/"))
+        || has("Sec-Fetch-Site")
+        || has("Accept-Language") && !has("Sec-Fetch-Mode")
 }
 
 /// Whether the request is served only if its login is right. Without users nobody checks the header, and a page may
@@ -253,5 +266,14 @@ mod tests {
         let bare = || Head::new("GET", "/subjects");
         let head = bare().with(&[("Authorization", "x")]);
         assert!(logs_in(&head, true) && !logs_in(&head, false) && !logs_in(&bare(), true));
+    }
+
+    #[test]
+    fn a_page_cannot_hide_its_browser() {
+        let with = |headers: &[(&str, &str)]| is_browser(&Head::new("GET", "/").with(headers));
+        let (agent, language) = (("User-Agent", "node"), ("Accept-Language", "*"));
+        let (mode, site) = (("Sec-Fetch-Mode", "cors"), ("Sec-Fetch-Site", "same-origin"));
+        assert!(with(&[agent, language]) && with(&[agent, language, mode, site]));
+        assert!(!with(&[agent]) && !with(&[agent, language, mode]));
     }
 }
