@@ -28,7 +28,7 @@ class Records:
         self.transactions = brokers.create([1], settings=TIERED | {"segment.ms": 1})
         self.committed: list[bytes] = []
 
-    def grow(self) -> None:
+    def grow(self, aborts: bool = True) -> None:
         """Writes more, and waits until the leader has nearly all of it in copies alone."""
         first, self.count = self.count, self.count + 10
         self.plain.produce(first, self.count)
@@ -37,7 +37,7 @@ class Records:
         for number in range(first, self.count, 2):
             producer.begin_transaction()
             self.transactions.send(producer, [number, number + 1], has_times=False)
-            if number % 4:
+            if aborts and number % 4:
                 producer.abort_transaction(60)
             else:
                 producer.commit_transaction(60)
@@ -115,6 +115,9 @@ def run(directory: Path, first: Process, second: Process) -> None:
     records.move([2])
     records.check(2, "Vltava, a new replica of Kafka's,")
     records.grow()
+    # A new replica of Kafka forgets the transactions that are open at the end of the copies, also those of Kafka's own
+    # copies, and then serves their records although they abort.
+    records.grow(aborts=False)
     records.move([1])
     records.check(1, "Kafka, a new replica of Vltava's,")
 
