@@ -72,7 +72,9 @@ class Writer(Part):
     def work(self) -> None:
         # With short pauses between its attempts, the producer measures the cluster and not itself.
         eager = {"retry.backoff.ms": 10, "retry.backoff.max.ms": 50, "linger.ms": 0}
-        producer = Producer(client(self.address, **eager, **{"enable.idempotence": True}))
+        # With several requests under way, librdkafka may send a new leader a later batch first. After the refusal it
+        # writes the earlier one again in a new epoch, also between nodes of Kafka.
+        producer = Producer(client(self.address, **eager, **{"enable.idempotence": True, "max.in.flight": 1}))
         while self.going:
             value, end = b"%d" % self.sent + self.padding, time.monotonic() + self.pause
             for partition in range(self.partitions):
