@@ -262,14 +262,14 @@ async fn start(led: &[bool]) -> (Consumer, Arc<Mutex<State>>) {
 
 /// The same with another property.
 async fn start_with(led: &[bool], property: (&str, &str)) -> (Consumer, Arc<Mutex<State>>) {
-    start_reading(Subject::Topic("t".to_owned()), led, property).await
+    start_reading(Subject::Topic("t".to_owned()), led, &[property]).await
 }
 
-/// The same for other topics.
+/// The same for other topics, and with several properties.
 async fn start_reading(
     subject: Subject,
     led: &[bool],
-    property: (&str, &str),
+    more: &[(&str, &str)],
 ) -> (Consumer, Arc<Mutex<State>>) {
     let state = Arc::new(Mutex::new(State { led: led.to_vec(), ..State::default() }));
     let asked = Arc::clone(&state);
@@ -281,10 +281,10 @@ async fn start_reading(
         ("auto.offset.reset", "earliest"),
         ("auto.commit.interval.ms", "10"),
         ("metadata.max.age.ms", "10"),
-        property,
     ];
-    let properties = properties.map(|(name, value)| (name.to_owned(), value.to_owned()));
-    let settings = Settings::new(subject, &properties.to_vec());
+    let owned = |&(name, value): &(&str, &str)| (name.to_owned(), value.to_owned());
+    let properties: Vec<_> = properties.iter().chain(more).map(owned).collect();
+    let settings = Settings::new(subject, &properties);
     (Consumer::new(settings.expect("they make sense")), state)
 }
 
@@ -352,12 +352,15 @@ fn a_coordinator_that_moves_is_found_again_without_a_rebalance() {
 #[test]
 fn a_member_that_is_lost_commits_nothing() {
     run(async {
-        let (mut consumer, state) = start(&[true]).await;
+        // Only the end of the membership could lead to a commit.
+        let more = [("heartbeat.interval.ms", "10"), ("auto.commit.interval.ms", "3600000")];
+        let (mut consumer, state) =
+            start_reading(Subject::Topic("t".to_owned()), &[true], &more).await;
         let chunk = next(&mut consumer).await;
         consumer.mark_consumed(&chunk, 2);
         state.lock().heartbeat_errors = vec![ErrorCode::UnknownMemberId];
         poll_until(&mut consumer, &state, |state| state.joins == 2).await;
-        assert!(state.lock().commits.iter().all(|(generation, _)| *generation == 1));
+        assert_eq!(state.lock().commits, []);
         // It begins again where the group is.
         assert_eq!(next(&mut consumer).await.position, 0);
     });
@@ -447,7 +450,7 @@ fn a_pattern_matches_internal_topics_only_if_that_is_wanted() {
         for excluded in ["true", "false"] {
             let property = ("exclude.internal.topics", excluded);
             let subject = Subject::Include(".*".to_owned());
-            let (mut consumer, state) = start_reading(subject, &[true], property).await;
+            let (mut consumer, state) = start_reading(subject, &[true], &[property]).await;
             state.lock().is_internal = true;
             if excluded == "false" {
                 assert_eq!(next(&mut consumer).await.place, place(0));
