@@ -46,12 +46,13 @@ def client(address: str, **more: Any) -> dict[str, Any]:
 class Source(Load):
     """Numbers the records of each partition, without a gap."""
 
-    def __init__(self, address: str, pause: float, reader: "Reader") -> None:
+    def __init__(self, address: str, pause: float, reader: "Reader", in_flight: int = 5) -> None:
         super().__init__(address)
         self.pause, self.reader, self.sent = pause, reader, [0] * PARTITIONS
+        self.settings = {"enable.idempotence": True, "linger.ms": 2, "max.in.flight": in_flight}
 
     def work(self) -> None:
-        producer = Producer(client(self.address, **{"enable.idempotence": True, "linger.ms": 2}))
+        producer = Producer(client(self.address, **self.settings))
         while self.going:
             if sum(self.sent) > self.reader.count() + LEAD_RECORDS_MAX:
                 producer.poll(0.05)

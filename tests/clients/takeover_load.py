@@ -243,7 +243,8 @@ class Transactions(Part):
     def __init__(self, address: str) -> None:
         super().__init__(address)
         self.reader = crash_txn.Reader(address)
-        self.source = crash_txn.Source(address, 0.2, self.reader)
+        # One request at a time, as for `Writer`.
+        self.source = crash_txn.Source(address, 0.2, self.reader, in_flight=1)
         self.copiers: list[crash_txn.Copier] = []
 
     def start_copier(self, partition: int) -> crash_txn.Copier:
