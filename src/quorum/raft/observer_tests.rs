@@ -12,7 +12,7 @@ use super::actor_tests::{image, leads, no_op, spec, start, topic, write_five};
 use super::handle::SnapshotQuery;
 use super::machine::shape::OffsetAndEpoch;
 use super::store::StoreSettings;
-use super::testing::Network;
+use super::testing::{Network, thread_clock};
 use super::voters::ReplicaKey;
 use crate::clock::Clock;
 use crate::log::files::Files;
@@ -43,8 +43,9 @@ fn an_observer_without_room_keeps_to_its_leader_and_waits() {
         leads(&leader, 1).await;
         let network = Arc::new(Network::of([(9093, &leader)]));
         let quorum = Quorum::default();
+        let patient = QuorumSpec { clock: thread_clock(), ..observer(&far, &network) };
         let top = Supervisor::new("top", Intensity::per_minute(3), Clock::System)
-            .child(QuorumActor::child(observer(&far, &network), &quorum, None));
+            .child(QuorumActor::child(patient, &quorum, None));
         let status = top.status();
         let _observing = top.start();
         leads(&quorum, 1).await;

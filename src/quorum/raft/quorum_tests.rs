@@ -11,8 +11,12 @@ use tokio::sync::oneshot;
 use super::Quorum;
 use super::actor::QuorumSpec;
 use super::actor_tests::{spec, start, topic};
-use super::testing::Network;
+use super::machine::shape::OffsetAndEpoch;
+use super::machine::step::ElectionRequest;
+use super::testing::{Network, thread_clock};
 use super::voters::{ReplicaKey, VoterSet};
+use crate::clock::Clock;
+use crate::error::ErrorCode;
 use crate::faults::hold;
 use crate::log::files::Files;
 use crate::log::files::memory::MemoryFiles;
@@ -30,6 +34,7 @@ struct Member {
 /// The running voters of a quorum.
 struct Voters {
     cluster_id: &'static str,
+    clock: Clock,
     network: Arc<Network>,
     members: BTreeMap<NodeId, Member>,
 }
@@ -38,13 +43,18 @@ fn port(id: NodeId) -> u16 {
     u16::try_from(9_092 + id).expect("a small id")
 }
 
+fn key(id: NodeId) -> ReplicaKey {
+    ReplicaKey::new(id, Uuid::from_bytes([u8::try_from(id).expect("a small id"); 16]))
+}
+
 impl Voters {
     fn start() -> Self {
         Self::of("cluster")
     }
 
     fn of(cluster_id: &'static str) -> Self {
-        let mut voters = Self { cluster_id, network: Arc::default(), members: BTreeMap::new() };
+        let (clock, network) = (thread_clock(), Arc::default());
+        let mut voters = Self { cluster_id, clock, network, members: BTreeMap::new() };
         (1..=3).for_each(|id| voters.add(id, MemoryFiles::new()));
         voters
     }
@@ -52,14 +62,16 @@ impl Voters {
     fn add(&mut self, id: NodeId, files: MemoryFiles) {
         let voters = [1, 2, 3].map(|id| (id, "localhost", port(id)));
         let spec = QuorumSpec {
-            me: ReplicaKey::new(id, Uuid::from_bytes([u8::try_from(id).expect("small"); 16])),
+            me: key(id),
             cluster_id: self.cluster_id.to_owned(),
             fixed_voters: Some(VoterSet::fixed("CONTROLLER", voters)),
-            fetch_timeout_ms: 400,
+            // Longer than a fetch waits for records, or idle followers would elect another leader.
+            fetch_timeout_ms: 800,
             election_timeout_ms: 200,
             election_backoff_max_ms: 200,
             peers: self.network.clone(),
             seed: id.unsigned_abs().into(),
+            clock: self.clock.clone(),
             ..spec(&files)
         };
         let (quorum, top, end) = start(spec);
@@ -75,7 +87,14 @@ impl Voters {
             let leader = leaders[0].leader_id.filter(|id| among.contains(id))?;
             leaders.iter().all(|one| *one == leaders[0]).then_some(leader)
         };
-        until(|| leader().is_some_and(|id| self.members[&id].quorum.role() == "leader")).await;
+        // A voter that asks for pre-votes still names its leader.
+        let is_settled = |leader: NodeId| {
+            among.iter().all(|id| {
+                let role = if *id == leader { "leader" } else { "follower" };
+                self.members[id].quorum.role() == role
+            })
+        };
+        until(|| leader().is_some_and(is_settled)).await;
         leader().expect("elected")
     }
 
@@ -149,10 +168,18 @@ fn a_voter_with_a_full_disk_gives_no_vote_and_lives_on() {
         let state = Path::new("/data/__cluster_metadata-0/quorum-state");
         let before = full.files.read(state).expect("a state");
         voters.network.set_cut(port(leader), true);
-        // The other voter stands, and is refused for as long as there is no room for the vote.
-        let healthy = &voters.members[&others[1]].quorum;
-        let epoch = healthy.leader_and_epoch().epoch;
-        until(|| healthy.leader_and_epoch().epoch > epoch).await;
+        // The test asks in the other voter's name. That one may never stand: if the full one stands first, it has
+        // its files closed nearly all the time, and grants no pre-vote.
+        let epoch = full.quorum.leader_and_epoch().epoch;
+        let request = ElectionRequest::Vote {
+            candidate: key(others[1]),
+            epoch: epoch + 1,
+            last: OffsetAndEpoch::new(committed + 1, epoch),
+            voter: key(others[0]),
+            pre_vote: false,
+        };
+        let answer = full.quorum.elect(request).await;
+        assert_eq!((answer.code, answer.granted), (Some(ErrorCode::BrokerNotAvailable), false));
         assert_eq!(full.files.read(state).expect("a state"), before);
         full.files.set_capacity(None);
         voters.elect(&others).await;

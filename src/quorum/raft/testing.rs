@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -14,6 +15,7 @@ use super::machine::step::{ElectionAnswer, ElectionRequest, VoterChange};
 use super::peers::{Address, Answer, Peers};
 use super::voters::{Endpoint, KRAFT_VERSIONS, ReplicaKey, Voter};
 use crate::client::ClientError;
+use crate::clock::Clock;
 use crate::error::ErrorCode;
 use crate::metadata::features::KRAFT_VERSION;
 use crate::types::{NONE, NodeId, Uuid};
@@ -32,6 +34,19 @@ use crate::wire::messages::fetch_snapshot::{self, FetchSnapshotRequest, FetchSna
 use crate::wire::messages::remove_raft_voter::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
 use crate::wire::messages::update_raft_voter::{UpdateRaftVoterRequest, UpdateRaftVoterResponse};
 use crate::wire::messages::vote::{self, VoteRequest, VoteResponse};
+
+/// A clock that stands still while this thread does not run, so that a busy machine lets no deadline pass.
+pub(super) fn thread_clock() -> Clock {
+    let clock = Clock::manual(1_700_000_000_000);
+    let ticking = clock.clone();
+    actix_rt::spawn(async move {
+        loop {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+            ticking.advance(10);
+        }
+    });
+    clock
+}
 
 /// The quorums by the port of their voters; what is not here refuses connections.
 #[derive(Default)]
