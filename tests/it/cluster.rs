@@ -5,10 +5,11 @@
 //! product's own tools, so that the tests say nothing about the inside of a node.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader, Write, read_to_string};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
+use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use super::live::until;
@@ -67,7 +68,11 @@ pub(super) struct Produced {
 }
 
 /// A producer at work: see [`Cluster::load`].
-pub(super) struct Load(Child);
+pub(super) struct Load {
+    producer: Child,
+    /// The thread that reads its output, after [`Load::without_pause`].
+    reader: Option<JoinHandle<String>>,
+}
 
 /// Ports that were free together a moment ago.
 pub(super) fn free_ports(count: usize) -> Vec<u16> {
@@ -408,11 +413,12 @@ impl Cluster {
         });
     }
 
-    /// Starts a producer that sends growing numbers with `acks=all`, until [`Load::finish`].
+    /// Starts a producer that sends growing numbers with `acks=all`, until [`Load::finish`]. It pauses when the pipe
+    /// of its output is full, after some hundred records.
     pub(super) fn load(&self, topic: &str) -> Load {
         // With keys, or one partition would get them all.
         let arguments = ["--topic", topic, "--throughput", "200", "--repeating-keys", "100"];
-        Load(self.spawn("verifiable-producer", &arguments))
+        Load { producer: self.spawn("verifiable-producer", &arguments), reader: None }
     }
 
     /// Reads the topic from its beginning until every acknowledged record was there.
@@ -460,13 +466,25 @@ impl Drop for Cluster {
 }
 
 impl Load {
+    /// Reads the output meanwhile, so that records come for as long as the test takes.
+    pub(super) fn without_pause(mut self) -> Self {
+        let output = self.producer.stdout.take().expect("its output");
+        self.reader = Some(std::thread::spawn(move || read_to_string(output).expect("text")));
+        self
+    }
+
     /// Ends the producer when it has an answer for every record.
     pub(super) fn finish(self) -> Produced {
-        let stopped = Command::new("kill").args(["-TERM", &self.0.id().to_string()]).status();
+        let stopped =
+            Command::new("kill").args(["-TERM", &self.producer.id().to_string()]).status();
         assert!(stopped.expect("a tool").success());
-        let output = self.0.wait_with_output().expect("an end");
+        let output = self.producer.wait_with_output().expect("an end");
+        let said = match self.reader {
+            Some(reader) => reader.join().expect("its output"),
+            None => String::from_utf8_lossy(&output.stdout).into_owned(),
+        };
         let mut produced = Produced { acked: BTreeSet::new(), errors: Vec::new() };
-        for line in String::from_utf8_lossy(&output.stdout).lines() {
+        for line in said.lines() {
             if line.contains("producer_send_success") {
                 produced.acked.insert(value(line).expect("the value of a record"));
             } else if line.contains("producer_send_error") {

@@ -45,7 +45,12 @@ fn all_partitions_of_a_topic_move_under_load() {
     let three_from = |first: i32| (0..3).map(|next| 1 + (first + next) % 4).collect::<Vec<_>>();
 
     // The first plan is given up halfway, or at its end: both must leave a sound topic.
-    let before = replicas(&cluster, "t");
+    let mut before = Vec::new();
+    // A broker's metadata may be behind the controller's answer.
+    until("the topic is known", || {
+        before = replicas(&cluster, "t");
+        before.len() == 20
+    });
     let turned: Vec<_> = before.iter().map(|now| three_from(now[0] + 1)).collect();
     let first = plan(&cluster, "t", &turned);
     let said = reassign(&cluster, &first, &["--execute", "--throttle", "50000000"]);
@@ -61,7 +66,8 @@ fn all_partitions_of_a_topic_move_under_load() {
     cluster.kill(3);
     cluster.start(3);
     until("all replicas have moved", || is_over(&cluster, &second));
-    assert_eq!(replicas(&cluster, "t"), (0..20).map(three_from).collect::<Vec<_>>());
+    let planned: Vec<_> = (0..20).map(three_from).collect();
+    until("the replicas are those of the plan", || replicas(&cluster, "t") == planned);
     let produced = load.finish();
     assert!(produced.acked.len() > 20, "only {}: {:?}", produced.acked.len(), produced.errors);
     cluster.await_well();
@@ -70,8 +76,7 @@ fn all_partitions_of_a_topic_move_under_load() {
     let said = reassign(&cluster, &second, &["--verify"]);
     assert!(said.contains("Clearing topic-level throttles on topic t"), "{said}");
     let entity = ["--describe", "--entity-type", "topics", "--entity-name", "t"];
-    let said = cluster.tool("configs", &entity, "");
-    assert!(!said.contains("throttled"), "{said}");
+    until("the throttles are gone", || !cluster.tool("configs", &entity, "").contains("throttled"));
 
     // The printed plan for a rollback names log directories of brokers that have no replica yet.
     std::fs::write(&second, way_back).expect("written");

@@ -10,7 +10,7 @@ fn create_meanwhile(cluster: &Cluster, name: &str, change: impl FnOnce()) {
     let name = name.to_owned();
     let creating = std::thread::spawn(move || {
         let mut count = 0;
-        while is_stopped.try_recv().is_err() {
+        while count == 0 || is_stopped.try_recv().is_err() {
             let topic = format!("{name}-{count}");
             let said = vltava()
                 .args(["topics", "--bootstrap-server", &bootstrap, "--create", "--topic", &topic])
