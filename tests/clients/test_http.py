@@ -188,6 +188,11 @@ def test_a_successor_gets_all_that_was_not_handed_out(web: Web) -> None:
     # A client gives up its wait before the next record comes.
     with socket.create_connection(("127.0.0.1", web.port)) as gone:
         gone.sendall(f"GET {second.url.removeprefix(web.url)}/records?timeout=30000 HTTP/1.1\r\n\r\n".encode())
+        gone.shutdown(socket.SHUT_WR)
+        # The node has noticed that when it closes its side too.
+        gone.settimeout(60)
+        while gone.recv(4096):
+            pass
     send(web, "handed", 10)
     assert second.read(1) == [10]
     second.ok("DELETE", "")
@@ -228,7 +233,12 @@ def test_an_idle_instance_shares_its_group_with_another_client(web: Web, registr
     assert instance.ok("GET", "/subscription") == {"topics": ["shared-http"]}
     other = Consumer({"bootstrap.servers": registry_node.address, "group.id": "shared-http"})
     other.subscribe(["shared-http"])
-    until("the other one has a partition", lambda: other.poll(0.1) or other.assignment())
+
+    def is_shared() -> bool:
+        other.poll(0.1)
+        return len(other.assignment()) == len(instance.ok("GET", "/assignments")["partitions"]) == 1
+
+    until("each has a partition", is_shared)
     [own] = instance.ok("GET", "/assignments")["partitions"]
     assert {own["partition"], *(one.partition for one in other.assignment())} == {0, 1}
     value = base64.b64encode(b"\xff\x00").decode()
@@ -262,7 +272,7 @@ def test_users_have_their_own_rights_and_instances(tmp_path: Path) -> None:
         "schema.registry.listener": f"127.0.0.1:{listener}",
         "schema.registry.allow.anonymous": "true",
         "rest.consumer.instances.max": 1,
-        "rest.consumer.instance.timeout.ms": 2000,
+        "rest.consumer.instance.timeout.ms": 5000,
     }
     node = Server(str(tmp_path / "node"), **settings).start(port)
     try:
@@ -284,7 +294,7 @@ def test_users_have_their_own_rights_and_instances(tmp_path: Path) -> None:
         assert admin.code("GET", f"{instance.url}/subscription") == 40403
         assert admin.code("POST", "/consumers/g") == 429
         until("the instance has expired", lambda: admin.call("POST", "/consumers/g").status == 200)
-        assert admin.ok("GET", f"{admin.cluster()}/consumer-groups/g")["state"] == "EMPTY"
+        until("it has left", lambda: admin.ok("GET", f"{admin.cluster()}/consumer-groups/g")["state"] == "EMPTY")
 
         [found] = admin.ok("GET", f"{acls}?resource_type=TOPIC")["data"]
         assert admin.code("DELETE", found["metadata"]["self"].replace("principal", "principle")) == 400

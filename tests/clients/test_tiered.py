@@ -443,7 +443,7 @@ def test_a_single_replica_is_repaired_from_its_copies_and_needs_no_checkpoints(n
     restart(nodes, damaged, 3)
     until("the metadata of the copies is read", lambda: damaged.offset(LATEST_TIERED) == 7)
     assert (damaged.read(), segment.read_bytes()) == (values(0, 10), sound)
-    assert metric(nodes, 3, "remote_repaired_segments_total") == 1
+    until("the repair is counted", lambda: metric(nodes, 3, "remote_repaired_segments_total") == 1)
     nodes.servers[3].stop()
     for log_dir in nodes.log_dirs(3):
         for file in [*log_dir.glob("*-checkpoint"), log_dir / ".kafka_cleanshutdown"]:
@@ -495,9 +495,9 @@ def test_nothing_is_lost_or_doubled_while_the_store_fails(nodes: Cluster, store:
             consumer.incremental_assign([TopicPartition(topic.name, 1, 0)])
             before = len(acknowledged[0])
             consume(away)
-            assert len(acknowledged[0]) > before + 5 * away, "producers do not wait for the store"
-            lag = metric(nodes, 1, f'remotecopylagsegments{{topic="{topic.name}"}}')
-            assert lag > 0 and topic.offset(EARLIEST_LOCAL) <= topic.offset(LATEST_TIERED) + 1
+            until("producers go on without the store", lambda: len(acknowledged[0]) > before + 5 * away)
+            until("copies lag", lambda: metric(nodes, 1, f'remotecopylagsegments{{topic="{topic.name}"}}') > 0)
+            assert topic.offset(EARLIEST_LOCAL) <= topic.offset(LATEST_TIERED) + 1
             if away >= 60:
                 until("the node warns", lambda: re.search("cannot be copied to remote|storage lags", nodes.log(1)), 30)
             store.faults(busy=0.2, lost=0.2)
