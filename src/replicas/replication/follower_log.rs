@@ -129,6 +129,7 @@ pub fn carry_out(
 /// A leader that has copied a compacted log, or recovered one, takes the start of each epoch from the first batch that
 /// compaction has left. That is too late, and so the epoch before seems to include records that it never had.
 /// Compaction removes only committed records. So this concerns only a follower that lacks some, and cannot be elected.
+/// A topic that is compacted no longer shows its past by the offsets that the leader's records skip.
 fn has_unproven_tail(
     log: &Log,
     records: &Bytes,
@@ -137,11 +138,15 @@ fn has_unproven_tail(
 ) -> bool {
     let end = log.log_end_offset();
     let is_behind = log.view().high_watermark() < end && end < leader.high_watermark;
-    if !is_behind || !log.settings().compact {
+    if !is_behind {
+        return false;
+    }
+    let first = split(records).next().and_then(Result::ok);
+    let skips_offsets = first.as_ref().is_some_and(|batch| batch.header().base_offset > end);
+    if !log.settings().compact && !skips_offsets {
         return false;
     }
     // A later batch of the same epoch shows that the leader has had all of this one.
-    let first = split(records).next().and_then(Result::ok);
     let next_epoch = first.map_or(leader_epoch, |batch| batch.header().partition_leader_epoch);
     next_epoch != last_epoch(log, end)
 }
@@ -459,6 +464,19 @@ mod tests {
             let (after, leader) = (position(&log), LeaderOffsets { start: 0, high_watermark });
             let answer = Task::Append { after, records: batch.build(), leader };
             assert_eq!(carry_out(&mut log, answer, 5, 0).unwrap().end, end, "epoch {epoch}");
+        }
+    }
+
+    #[test]
+    fn a_log_that_is_compacted_no_longer_gives_up_its_end_before_a_gap() {
+        for (next, end) in [(2, 4), (3, 0)] {
+            let mut log = open(&MemoryFiles::new());
+            log.append_as_follower(&pair(0), 4, 0).unwrap();
+            let mut batch = BatchBuilder::new().base_offset(next).partition_leader_epoch(5);
+            (0..2).for_each(|_| batch.append(0, None, None));
+            let (after, leader) = (position(&log), LeaderOffsets { start: 0, high_watermark: 5 });
+            let answer = Task::Append { after, records: batch.build(), leader };
+            assert_eq!(carry_out(&mut log, answer, 5, 0).unwrap().end, end, "next {next}");
         }
     }
 
