@@ -349,7 +349,7 @@ impl Log {
     /// Replaces the damaged segment by complete files. False if it is gone.
     fn swap_in(&mut self, copying: Copying, now: Millis) -> Result<bool, Error> {
         let Copying { old, output, .. } = copying;
-        let (path, replacement) = (old.path(names::LOG), output.replace(vec![old]));
+        let (path, replacement) = (old.path(names::LOG), output.replace(vec![old]).into_repair());
         // The caller knows that the log was not truncated.
         self.truncations_before_cleaning = self.truncations;
         if !self.begin_replacing(&replacement)? {

@@ -231,6 +231,12 @@ impl TxnIndex {
         self.is_suspected.store(true, Ordering::Release);
     }
 
+    /// Has the next reader compare the entries with the batches, as if they were from a file.
+    pub(super) fn uncheck(&self) {
+        let mut state = self.state.write();
+        state.unchecked = Some(state.entries.len());
+    }
+
     fn is_right(&self, state: &State) -> bool {
         let may_be_lost = state.is_assumed && self.is_suspected.load(Ordering::Acquire);
         state.unchecked.is_none() && !may_be_lost

@@ -198,6 +198,7 @@ impl Output {
             size: self.written,
             newest: self.newest,
             aborted: self.aborted.known().unwrap_or_default(),
+            is_repair: false,
             place: self.place,
             base_offset: self.base_offset,
             segments,
@@ -230,12 +231,20 @@ pub struct Replacement {
     newest: Newest,
     /// Kept here, so that the first reader need not read all batches for it.
     aborted: Arc<Vec<AbortedTxn>>,
+    /// Whether those are from a damaged segment, whose batches could not prove them.
+    is_repair: bool,
     segments: Vec<Arc<Segment>>,
     /// Keeps the data key until the segment is in its place.
     _claim: Option<Arc<()>>,
 }
 
 impl Replacement {
+    /// The same for a damaged segment. Its index of aborted transactions may have been lost, or wrong behind the
+    /// damage, so the first reader looks at the new batches.
+    pub(in super::super) fn into_repair(self) -> Self {
+        Self { is_repair: true, ..self }
+    }
+
     /// The segments that it replaces.
     pub fn segments(&self) -> &[Arc<Segment>] {
         &self.segments
@@ -254,7 +263,12 @@ impl Replacement {
     /// The new segment. Its files must have their final names.
     pub(in super::super) fn segment(&self) -> Arc<Segment> {
         let aborted = self.aborted.clone();
-        Segment::cleaned(&self.place, self.base_offset, self.size, self.newest, aborted)
+        let segment =
+            Segment::cleaned(&self.place, self.base_offset, self.size, self.newest, aborted);
+        if self.is_repair {
+            segment.uncheck_aborted();
+        }
+        segment
     }
 
     /// Renames the files to `.swap`, which marks them as complete.

@@ -56,6 +56,11 @@ impl Segment {
         self.aborted.suspect();
     }
 
+    /// Has the next reader compare the aborted transactions of this new segment with its batches.
+    pub(in crate::log) fn uncheck_aborted(&self) {
+        self.aborted.uncheck();
+    }
+
     /// Whether a transaction that began below `offset` is open at the end, as far as the batches were looked at.
     pub(in crate::log) fn leaves_open_below(&self, offset: Offset) -> bool {
         self.first_open.load(Ordering::Acquire) < offset

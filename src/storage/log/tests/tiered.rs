@@ -176,6 +176,22 @@ fn an_original_has_the_aborted_transactions_even_if_their_index_is_lost() {
 }
 
 #[test]
+fn a_mended_segment_has_the_aborted_transactions_even_if_their_index_is_lost() {
+    let files = memory();
+    with_transactions(&files).close(NOW).unwrap();
+    let path = dir().join("00000000000000000000.txnindex");
+    let index = files.read(&path).unwrap();
+    files.remove(&path).unwrap();
+    let options = OpenOptions { clean_shutdown: true, now: NOW, ..OpenOptions::default() };
+    let mut log = open_with(&files, tiered(-1), &options);
+    let mut mending = log.begin_mending(0).unwrap().unwrap();
+    assert_eq!(mending.advance(&Bytes::new()).unwrap(), None);
+    assert!(log.finish_mending(mending, NOW).unwrap());
+    assert!(!log.view().segments()[0].aborted().unwrap().is_empty());
+    assert_eq!(files.read(&path).unwrap(), index);
+}
+
+#[test]
 fn a_damaged_segment_is_no_original() {
     let files = memory();
     let log = filled(&files);
