@@ -115,7 +115,8 @@ impl MetadataReader {
         self.create_at = Millis::MAX;
         let tiering = self.tiering.clone();
         let creating = async move {
-            let (node, topics) = (&tiering.node, vec![tiering.node.settings.topic()]);
+            let (node, topics) =
+                (&tiering.node, vec![super::settings::topic(&tiering.node.settings)]);
             let request = CreateTopicsRequest { topics, timeout_ms: 10_000, ..Default::default() };
             let response = node.forwarders.ask(node.node_id, &request).await;
             let result =

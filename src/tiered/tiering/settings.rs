@@ -1,116 +1,29 @@
-//! The settings of `__remote_log_metadata`, behind `rlmm.config.`, and the topic that they describe. Values only.
+//! The topic `__remote_log_metadata`, as the settings behind `rlmm.config.` describe it. Values only.
 
-use std::collections::BTreeMap;
-
-use crate::config::Config;
+pub use crate::config::MetadataSettings;
 use crate::remote_log::REMOTE_LOG_TOPIC;
-use crate::types::Millis;
 use crate::wire::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
 
-/// The beginnings of the keys that only Kafka needs: the settings of its clients, and how long it tries at a start.
-const KAFKAS_OWN: [&str; 5] =
-    ["common.client.", "producer.", "consumer.", "admin.", "initialization."];
-const STEM: &str = "remote.log.metadata.";
-
-/// The settings of the topic.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct MetadataSettings {
-    /// The number of its partitions. It can never change, because it decides where each record goes.
-    pub partitions: u32,
-    replication_factor: i16,
-    retention_ms: Millis,
-    min_isr: i16,
-    /// How long a record may take until it is written and read back.
-    pub(super) wait_ms: Millis,
-    /// A line for each key that is unknown.
-    pub warnings: Vec<String>,
-}
-
-impl MetadataSettings {
-    /// Reads them. The error names the key.
-    pub fn of(config: &Config) -> Result<Self, String> {
-        let prefix = config.remote_log_metadata_manager_impl_prefix();
-        let mut keys = Keys { prefix, left: config.remote_metadata_settings() };
-        let mut settings = Self {
-            partitions: keys.number::<i32>("topic.num.partitions", 50, 1)?.unsigned_abs(),
-            replication_factor: keys.number("topic.replication.factor", 3, 1)?,
-            retention_ms: keys.number("topic.retention.ms", -1, -1)?,
-            min_isr: keys.number("topic.min.isr", 2, 1)?,
-            wait_ms: keys.number("consume.wait.ms", 120_000, 0)?,
-            warnings: Vec::new(),
-        };
-        let is_kafkas = |key: &str| KAFKAS_OWN.iter().any(|start| key.starts_with(start));
-        let unknown = keys.left.keys().filter(|key| !key.strip_prefix(STEM).is_some_and(is_kafkas));
-        settings.warnings = unknown.map(|key| format!("unknown setting {prefix}{key}")).collect();
-        Ok(settings)
-    }
-
-    pub(super) fn topic(&self) -> CreatableTopic {
-        let config = |(name, value): (&str, String)| CreatableTopicConfig {
-            name: name.to_owned(),
-            value: Some(value),
-            ..Default::default()
-        };
-        let configs = [
-            ("cleanup.policy", "delete".to_owned()),
-            ("min.insync.replicas", self.min_isr.to_string()),
-            ("remote.storage.enable", "false".to_owned()),
-            ("retention.ms", self.retention_ms.to_string()),
-            // Kafka leaves these to the brokers' defaults. But a lost record here is a lost segment.
-            ("retention.bytes", "-1".to_owned()),
-            ("unclean.leader.election.enable", "false".to_owned()),
-        ];
-        CreatableTopic {
-            name: REMOTE_LOG_TOPIC.to_owned(),
-            num_partitions: self.partitions as i32,
-            replication_factor: self.replication_factor,
-            configs: configs.map(config).into(),
-            ..Default::default()
-        }
-    }
-}
-
-/// The keys that are not read yet.
-struct Keys<'a> {
-    prefix: &'a str,
-    left: BTreeMap<String, String>,
-}
-
-impl Keys<'_> {
-    fn number<N>(&mut self, key: &str, default: N, least: N) -> Result<N, String>
-    where
-        N: std::str::FromStr + PartialOrd + std::fmt::Display,
-    {
-        let Some(text) = self.left.remove(&format!("{STEM}{key}")) else { return Ok(default) };
-        text.trim().parse().ok().filter(|number| *number >= least).ok_or_else(|| {
-            let prefix = self.prefix;
-            format!("Invalid value {text} for configuration {prefix}{STEM}{key}: Value must be a number, at least {least}")
-        })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn keys_are_read_left_to_kafka_or_reported() {
-        let settings = MetadataSettings::of(&Config::combined([
-            ("rlmm.config.remote.log.metadata.topic.num.partitions", " 5"),
-            ("rlmm.config.remote.log.metadata.common.client.security.protocol", "SSL"),
-            ("rlmm.config.remote.log.metadata.topic.partitions", "5"),
-        ]));
-        let settings = settings.expect("they are valid");
-        assert_eq!((settings.topic().num_partitions, settings.topic().replication_factor), (5, 3));
-        assert_eq!(
-            settings.warnings,
-            ["unknown setting rlmm.config.remote.log.metadata.topic.partitions"]
-        );
-        let none = [("rlmm.config.remote.log.metadata.topic.num.partitions", "0")];
-        let refusal = MetadataSettings::of(&Config::combined(none)).expect_err("too few");
-        assert!(
-            refusal.contains("rlmm.config.remote.log.metadata.topic.num.partitions"),
-            "{refusal}"
-        );
+pub(super) fn topic(settings: &MetadataSettings) -> CreatableTopic {
+    let config = |(name, value): (&str, String)| CreatableTopicConfig {
+        name: name.to_owned(),
+        value: Some(value),
+        ..Default::default()
+    };
+    let configs = [
+        ("cleanup.policy", "delete".to_owned()),
+        ("min.insync.replicas", settings.min_isr.to_string()),
+        ("remote.storage.enable", "false".to_owned()),
+        ("retention.ms", settings.retention_ms.to_string()),
+        // Kafka leaves these to the brokers' defaults. But a lost record here is a lost segment.
+        ("retention.bytes", "-1".to_owned()),
+        ("unclean.leader.election.enable", "false".to_owned()),
+    ];
+    CreatableTopic {
+        name: REMOTE_LOG_TOPIC.to_owned(),
+        num_partitions: settings.partitions as i32,
+        replication_factor: settings.replication_factor,
+        configs: configs.map(config).into(),
+        ..Default::default()
     }
 }

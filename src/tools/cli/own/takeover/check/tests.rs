@@ -207,6 +207,23 @@ fn a_store_that_is_not_built_in_is_an_obstacle() {
 }
 
 #[test]
+fn an_invalid_setting_of_the_remote_log_metadata_is_an_obstacle() {
+    let obstacles = |partitions: &str| {
+        let class = "org.apache.kafka.server.log.remote.storage.LocalTieredStorage";
+        let config = Config::combined([
+            ("remote.log.storage.system.enable", "true"),
+            ("remote.log.storage.manager.class.name", class),
+            ("rsm.config.dir", "/copies"),
+            ("rlmm.config.remote.log.metadata.topic.num.partitions", partitions),
+        ]);
+        let mut findings = Findings::default();
+        judge::cluster::judge_node(&cluster("4.4"), &config, &[], Way::In, &mut findings);
+        findings.of(Level::Obstacle).count()
+    };
+    assert_eq!((obstacles("5"), obstacles("0")), (0, 1));
+}
+
+#[test]
 fn command_lines_are_read() {
     let read = |line: &str| {
         let variables = settings(&[("JAVA_TOOL_OPTIONS", "-Da=0 '-Db=2'")]);

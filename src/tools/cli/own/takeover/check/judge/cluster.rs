@@ -15,7 +15,7 @@ use crate::cli::own::brokers::stopping::{Harm, harm};
 use crate::cli::own::command::{counted, list};
 use crate::config::dynamic::still_valid;
 use crate::config::keys::{self, Effect, Fallback, TOPIC};
-use crate::config::{Config, parse_value, validate_topic_values};
+use crate::config::{Config, MetadataSettings, parse_value, validate_topic_values};
 use crate::types::NodeId;
 
 /// One broker, or all.
@@ -105,7 +105,7 @@ fn confluent_tiers(facts: &Facts, findings: &mut Findings) {
     }
 }
 
-/// Refuses a store with which the broker does not start, whether or not a topic is tiered.
+/// Refuses a store, and settings of its metadata, with which the broker does not start, whether or not a topic is tiered.
 fn remote_storage(config: &Config, findings: &mut Findings) {
     if !config.is_broker() || !config.remote_log_storage_system_enable() {
         return;
@@ -115,6 +115,10 @@ fn remote_storage(config: &Config, findings: &mut Findings) {
     if let Err(why) = archive::Settings::parse(class, prefix, &config.remote_storage_settings()) {
         let next = "correct it, or do without tiered storage under Kafka first: see docs/tiered-storage.md";
         findings.obstacle("tiered", "the remote storage", why, next);
+    }
+    if let Err(why) = MetadataSettings::of(config) {
+        let next = "correct it, or the broker does not start: see docs/tiered-storage.md";
+        findings.obstacle("tiered", "the remote log metadata", why, next);
     }
 }
 
