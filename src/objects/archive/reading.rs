@@ -29,11 +29,22 @@ impl Archive {
 
     /// `len` bytes of the segment from `position` on; fewer only at its end. Nobody has checked their batches.
     pub async fn read(&self, key: &SegmentKey, position: u64, len: usize) -> Result<Bytes, Error> {
+        let mut parts = self.read_parts(key, position, len).await?;
+        Ok(if parts.len() == 1 { parts.swap_remove(0) } else { parts.concat().into() })
+    }
+
+    /// The same bytes as the cache has them, for a caller whose thread must not copy so many.
+    pub async fn read_parts(
+        &self,
+        key: &SegmentKey,
+        position: u64,
+        len: usize,
+    ) -> Result<Vec<Bytes>, Error> {
         let manifest = self.manifest(key).await?;
         let chunks = &manifest.chunks;
         let end = position.saturating_add(len as u64).min(chunks.size);
         if position >= end {
-            return Ok(Bytes::new());
+            return Ok(Vec::new());
         }
         let (first, last) = (position / chunks.piece_bytes, (end - 1) / chunks.piece_bytes);
         let mut parts = Vec::new();
@@ -48,7 +59,7 @@ impl Archive {
             self.read_ahead(key, &manifest, number + 1, if is_sequential { AHEAD_MAX } else { 1 });
             parts.push(self.0.cache.bytes(reading, &download).await?.unwrap_or_default());
         }
-        Ok(if parts.len() == 1 { parts.swap_remove(0) } else { parts.concat().into() })
+        Ok(parts)
     }
 
     /// An index, whose content nobody has checked. None only if the copy has no index of transactions.

@@ -131,13 +131,23 @@ impl Remote {
             self.locate(piece, from).await?;
         let skipped = usize::try_from(first - position).unwrap_or(usize::MAX);
         let len = skipped.saturating_add(max_bytes.max(first_size) + BatchHeader::SIZE);
-        let bytes = self.bytes(piece, position, len).await?;
-        let end = position + bytes.len() as u64;
+        let len =
+            len.min(usize::try_from(piece.size.saturating_sub(position)).unwrap_or(usize::MAX));
+        let parts =
+            self.tier.storage.read_parts(&piece.key, position, len).await.map_err(store_error)?;
+        if parts.iter().map(Bytes::len).sum::<usize>() != len {
+            return Err(piece.damaged("it is cut short"));
+        }
+        let end = position + len as u64;
         if end + NEXT_COPY_BYTES >= piece.size {
             self.prefetch(piece.until);
         }
-        let (is_small, piece) = (bytes.len() <= CHECKED_HERE_MAX, piece.clone());
+        let (is_small, piece) = (len <= CHECKED_HERE_MAX, piece.clone());
         let check = move || {
+            let bytes = match parts.as_slice() {
+                [only] => only.clone(),
+                all => Bytes::from(all.concat()),
+            };
             let checked = check_batches(&bytes, lowest..piece.offsets.end, end >= piece.size);
             if checked.len < skipped + first_size {
                 return Err(piece.damaged(checked.damage.unwrap_or_else(|| "cut short".into())));
@@ -145,6 +155,10 @@ impl Remote {
             // Damage behind the first batch is for the next read.
             let sound = bytes.slice(skipped..checked.len);
             let len = fitting(&sound, up_to, max_bytes, true);
+            if parts.len() > 1 && len >= bytes.len() / 8 * 7 {
+                // The joined parts are a copy already.
+                return Ok(sound.slice(..len));
+            }
             // A slice would keep a whole chunk of the cache in memory, which no limit counts.
             Ok(Bytes::copy_from_slice(&sound[..len]))
         };
