@@ -236,7 +236,7 @@ def test_an_idle_instance_shares_its_group_with_another_client(web: Web, registr
 
     def is_shared() -> bool:
         other.poll(0.1)
-        return len(other.assignment()) == len(instance.ok("GET", "/assignments")["partitions"]) == 1
+        return len(other.assignment()) == 1 and len(instance.ok("GET", "/assignments")["partitions"]) == 1
 
     until("each has a partition", is_shared)
     [own] = instance.ok("GET", "/assignments")["partitions"]
