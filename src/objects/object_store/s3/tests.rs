@@ -94,11 +94,12 @@ async fn a_connection_serves_many_requests_and_is_replaced_when_it_ends() {
     let pausing = async |store: Store| {
         for _ in 0..3 {
             assert_eq!(store.put("a", "abc".into()).await, Ok(()));
-            tokio::time::sleep(Duration::from_millis(30)).await;
+            tokio::time::sleep(Duration::from_millis(600)).await;
         }
         assert_eq!(store.attempts(), (3, 0), "a closed connection costs no attempt");
     };
-    with_server((&KEYS, Some(Duration::from_millis(5))), &|_, _| None, pausing).await;
+    // A new connection is idle too, until a busy machine lets the client write.
+    with_server((&KEYS, Some(Duration::from_millis(500))), &|_, _| None, pausing).await;
 }
 
 #[tokio::test]
