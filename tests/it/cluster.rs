@@ -70,8 +70,8 @@ pub(super) struct Produced {
 /// A producer at work: see [`Cluster::load`].
 pub(super) struct Load {
     producer: Child,
-    /// The thread that reads its output, after [`Load::without_pause`].
-    reader: Option<JoinHandle<String>>,
+    /// Reads its output meanwhile: a full pipe would stop it after some hundred records.
+    reader: JoinHandle<String>,
 }
 
 /// Ports that were free together a moment ago.
@@ -413,12 +413,13 @@ impl Cluster {
         });
     }
 
-    /// Starts a producer that sends growing numbers with `acks=all`, until [`Load::finish`]. It pauses when the pipe
-    /// of its output is full, after some hundred records.
+    /// Starts a producer that sends growing numbers with `acks=all`, until [`Load::finish`].
     pub(super) fn load(&self, topic: &str) -> Load {
         // With keys, or one partition would get them all.
         let arguments = ["--topic", topic, "--throughput", "200", "--repeating-keys", "100"];
-        Load { producer: self.spawn("verifiable-producer", &arguments), reader: None }
+        let mut producer = self.spawn("verifiable-producer", &arguments);
+        let output = producer.stdout.take().expect("its output");
+        Load { producer, reader: std::thread::spawn(move || read_to_string(output).expect("text")) }
     }
 
     /// Reads the topic from its beginning until every acknowledged record was there.
@@ -466,23 +467,13 @@ impl Drop for Cluster {
 }
 
 impl Load {
-    /// Reads the output meanwhile, so that records come for as long as the test takes.
-    pub(super) fn without_pause(mut self) -> Self {
-        let output = self.producer.stdout.take().expect("its output");
-        self.reader = Some(std::thread::spawn(move || read_to_string(output).expect("text")));
-        self
-    }
-
     /// Ends the producer when it has an answer for every record.
     pub(super) fn finish(self) -> Produced {
         let stopped =
             Command::new("kill").args(["-TERM", &self.producer.id().to_string()]).status();
         assert!(stopped.expect("a tool").success());
-        let output = self.producer.wait_with_output().expect("an end");
-        let said = match self.reader {
-            Some(reader) => reader.join().expect("its output"),
-            None => String::from_utf8_lossy(&output.stdout).into_owned(),
-        };
+        self.producer.wait_with_output().expect("an end");
+        let said = self.reader.join().expect("its output");
         let mut produced = Produced { acked: BTreeSet::new(), errors: Vec::new() };
         for line in said.lines() {
             if line.contains("producer_send_success") {

@@ -48,7 +48,7 @@ fn a_slow_disk_stops_neither_records_nor_metadata() {
         eprintln!("there is no strace, or it may not watch processes: nothing was tested");
         return;
     };
-    let load = cluster.load("t").without_pause();
+    let load = cluster.load("t");
     for topic in ["a", "b", "c"] {
         cluster.create(topic, 1, 3);
     }
