@@ -169,7 +169,7 @@ impl Config {
     }
 
     /// The settings of the remote log metadata, without their prefix `rlmm.config.`.
-    pub fn remote_metadata_settings(&self) -> BTreeMap<String, String> {
+    pub(crate) fn remote_metadata_settings(&self) -> BTreeMap<String, String> {
         self.behind(self.remote_log_metadata_manager_impl_prefix())
     }
 

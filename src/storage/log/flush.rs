@@ -63,6 +63,11 @@ impl Unsynced {
         self.dir = self.change();
     }
 
+    /// Whether the directory's own name may not be synced.
+    pub(super) const fn has_new_dir(&self) -> bool {
+        self.dir.is_some()
+    }
+
     /// The file of leader epochs was written.
     pub(super) fn epochs_changed(&mut self) {
         self.epochs = self.change();

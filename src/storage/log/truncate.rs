@@ -200,6 +200,11 @@ impl Log {
         self.change_epochs(|known| *known = epochs);
         self.store_epochs()?;
         self.publish_all(self.view.high_watermark());
-        Ok(self.place.files.fsync_dir(&self.dir())?)
+        self.place.files.fsync_dir(&self.dir())?;
+        // The replica may be in sync now, and without records no flush comes that would sync a new directory's name.
+        match self.dir().parent().filter(|_| self.unsynced.has_new_dir()) {
+            Some(parent) => Ok(self.place.files.fsync_dir(parent)?),
+            None => Ok(()),
+        }
     }
 }

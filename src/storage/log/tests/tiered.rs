@@ -147,6 +147,17 @@ fn a_log_that_begins_from_a_copy_has_its_producers_whenever_it_dies() {
 }
 
 #[test]
+fn a_new_log_that_begins_from_a_copy_outlasts_a_power_failure() {
+    let source = with_transactions(&memory());
+    let original = source.view().segments()[0].original(3, source.view().epochs(), 100).unwrap();
+    let (files, epochs) = (memory(), epochs::decode(&original.epochs).unwrap());
+    open(&files, tiered(-1)).begin_from_copy(0, 3, epochs, &original.producers, NOW).unwrap();
+    for seed in 0..20 {
+        assert_eq!(open(&files.after_power_loss(seed), tiered(-1)).log_end_offset(), 3, "{seed}");
+    }
+}
+
+#[test]
 fn an_original_has_the_files_of_its_segment_even_if_the_snapshot_is_lost() {
     let files = memory();
     let log = with_transactions(&files);
