@@ -17,6 +17,9 @@ pub mod remote_log;
 // The replicas of this node: one actor writes each, and a manager creates and removes them.
 pub mod partition;
 
+// Diskless topics: collects batches into shared objects, and resolves the references to them.
+pub mod diskless;
+
 // Reads records from their copies in remote storage.
 pub mod remote_read;
 

@@ -9,7 +9,7 @@ use vltava_protocol::random;
 use vltava_protocol::{clock, error, java, principal, types, wire};
 use vltava_quorum::{controller, raft};
 use vltava_registry::registry;
-use vltava_replicas::{coordinator, partition, remote_log, remote_read, replication};
+use vltava_replicas::{coordinator, diskless, partition, remote_log, remote_read, replication};
 #[cfg(debug_assertions)]
 use vltava_runtime::faults;
 use vltava_runtime::{blocking, config, logging, metrics, supervision};

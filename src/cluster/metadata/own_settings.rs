@@ -27,11 +27,12 @@ pub const FORMER_ENCRYPTION_KEY: &str = "former.encryption.key";
 pub const NO_MASTER_KEY: &str = "none";
 
 /// The other own settings of topics.
-pub const TOPIC_KEYS: [&str; 8] = [
+pub const TOPIC_KEYS: [&str; 9] = [
     "confluent.key.schema.validation",
     "confluent.key.subject.name.strategy",
     "confluent.value.schema.validation",
     "confluent.value.subject.name.strategy",
+    "diskless.enable",
     "redpanda.key.schema.id.validation",
     "redpanda.key.subject.name.strategy",
     "redpanda.value.schema.id.validation",

@@ -2,6 +2,7 @@
 //!
 //! Read `settings` and `layout` (the names of objects), then `manifest` with `chunks`, `sealing` and `rsa` (their
 //! bytes), then `writing`, `reading` with `cache`, and `listing`. Transfers run on the thread of `worker`.
+//! `shared` has the objects of diskless topics.
 //!
 //! Invariants:
 //! * The object that makes a copy count is written last.
@@ -20,6 +21,7 @@ mod reading;
 mod rsa;
 mod sealing;
 mod settings;
+mod shared;
 #[cfg(test)]
 mod tests;
 mod worker;
@@ -42,7 +44,9 @@ use cache::Cache;
 use sealing::KeyRing;
 use settings::Place;
 pub use settings::Settings;
+pub use shared::Names;
 use worker::Worker;
+pub use writing::Feed;
 
 /// The name of one copy.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,6 +1,7 @@
 //! Writes a copy: the log, the indexes, and last the object that makes it count.
 
 use std::ops::Range;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,6 +21,10 @@ use crate::wire::records::BatchHeader;
 
 /// The time for removing the objects of a copy that has failed. The store is probably away.
 const TIDYING_MAX: Duration = Duration::from_secs(5);
+
+/// Gives a range of a copy's batches, where no file has them.
+pub type Feed = Arc<dyn Fn(Range<u64>) -> Fed + Send + Sync>;
+type Fed = Pin<Box<dyn Future<Output = Result<Vec<u8>, Error>> + Send>>;
 
 /// The changes to the bytes of a copy.
 #[derive(Clone, Default)]
@@ -41,11 +46,16 @@ impl Archive {
     /// Copies a segment. Each request has a deadline. After a failure it tries to remove what it has written; if the
     /// future is dropped, whole objects may stay.
     pub async fn copy(&self, copy: NewCopy) -> Result<Copied, Error> {
+        self.copy_fed(copy, None).await
+    }
+
+    /// The same with the batches of `feed`, if there is one, in the place of those in the file.
+    pub async fn copy_fed(&self, copy: NewCopy, feed: Option<Feed>) -> Result<Copied, Error> {
         let shared = self.0.clone();
         let task = async move {
             let layout = &shared.settings.layout;
             let stem = layout.stem(&copy.key)?;
-            match shared.write(&copy, &stem).await {
+            match shared.write(&copy, &stem, feed).await {
                 Ok(stored_bytes) => {
                     let fields = shared.settings.fields;
                     let custom_metadata = layout.custom_metadata(&copy.key, stored_bytes, fields);
@@ -64,7 +74,12 @@ impl Archive {
 
 impl Shared {
     /// Returns the size of all objects.
-    async fn write(self: &Arc<Self>, copy: &NewCopy, stem: &str) -> Result<u64, Error> {
+    async fn write(
+        self: &Arc<Self>,
+        copy: &NewCopy,
+        stem: &str,
+        feed: Option<Feed>,
+    ) -> Result<u64, Error> {
         // Nothing is written that could not be read again.
         let is_large = |index: &Bytes| index.len() >= INDEX_BYTES_MAX - 64;
         if i32::try_from(copy.size).is_err() || copy.indexes().into_iter().flatten().any(is_large) {
@@ -73,7 +88,7 @@ impl Shared {
             ));
         }
         match self.settings.layout {
-            Layout::Aiven(_) => self.write_objects(copy, stem).await,
+            Layout::Aiven(_) => self.write_objects(copy, stem, feed).await,
             Layout::Kafka => {
                 let mut stored = 0;
                 for (kind, index) in IndexKind::ALL.into_iter().zip(copy.indexes()) {
@@ -82,12 +97,17 @@ impl Shared {
                             self.put(format!("{stem}{}", ending_of(kind)), index.clone()).await?;
                     }
                 }
-                Ok(stored + self.write_log(copy, stem, &Packing::default()).await?.0)
+                Ok(stored + self.write_log(copy, stem, &Packing::default(), feed).await?.0)
             }
         }
     }
 
-    async fn write_objects(self: &Arc<Self>, copy: &NewCopy, stem: &str) -> Result<u64, Error> {
+    async fn write_objects(
+        self: &Arc<Self>,
+        copy: &NewCopy,
+        stem: &str,
+        feed: Option<Feed>,
+    ) -> Result<u64, Error> {
         let (shared, log, chunk_bytes) =
             (self.clone(), copy.log.clone(), self.settings.chunk_bytes);
         let indexes = copy.indexes().map(Option::<&Bytes>::cloned);
@@ -103,7 +123,7 @@ impl Shared {
             Ok((Packing { compresses, key: key.map(Arc::new) }, wrapped, indexes))
         });
         let (packing, key, indexes) = prepared.await?;
-        let (mut stored, sizes) = self.write_log(copy, stem, &packing).await?;
+        let (mut stored, sizes) = self.write_log(copy, stem, &packing, feed).await?;
         let joined = indexes.iter().flatten().cloned().collect::<Vec<_>>().concat();
         stored += self.put(format!("{stem}{INDEXES}"), joined.into()).await?;
         let indexes = indexes.map(|index| index.map(|index| index.len()));
@@ -119,6 +139,7 @@ impl Shared {
         copy: &NewCopy,
         stem: &str,
         packing: &Packing,
+        feed: Option<Feed>,
     ) -> Result<(u64, Vec<u32>), Error> {
         let (chunk_bytes, mut step) = (self.settings.chunk_bytes, self.settings.piece_bytes);
         if packing.compresses || packing.key.is_some() {
@@ -130,7 +151,13 @@ impl Shared {
         for start in (0..copy.size).step_by(step as usize) {
             let (log, packing) = (copy.log.clone(), packing.clone());
             let range = start..copy.size.min(start + step);
-            let (bytes, more) = aside(move || packing.read(&*log, range, chunk_bytes)).await?;
+            let (bytes, more) = match &feed {
+                Some(feed) => {
+                    let plain = feed(range).await?;
+                    aside(move || Ok(packing.apply(plain, chunk_bytes))).await?
+                }
+                None => aside(move || packing.read(&*log, range, chunk_bytes)).await?,
+            };
             sizes.extend(more);
             self.pace(bytes.len()).await;
             upload.write(&bytes).await?;
@@ -169,8 +196,12 @@ impl Packing {
         read_exact_at(log, &mut plain, range.start).map_err(|error| {
             Error::Damaged(format!("the local segment cannot be read: {error}"))
         })?;
+        Ok(self.apply(plain, chunk_bytes))
+    }
+
+    fn apply(&self, plain: Vec<u8>, chunk_bytes: u64) -> (Vec<u8>, Vec<u32>) {
         if !self.compresses && self.key.is_none() {
-            return Ok((plain, Vec::new()));
+            return (plain, Vec::new());
         }
         let (mut stored, mut sizes) = (Vec::new(), Vec::new());
         for chunk in plain.chunks(chunk_bytes as usize) {
@@ -178,7 +209,7 @@ impl Packing {
             sizes.extend(self.compresses.then_some(packed.len() as u32));
             stored.extend_from_slice(&packed);
         }
-        Ok((stored, sizes))
+        (stored, sizes)
     }
 }
 

@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 
 use crate::config::keys::topic_synonyms;
-use crate::config::{describe, dynamic};
+use crate::config::{DISKLESS_ENABLE, describe, dynamic, is_true};
 use crate::controller::elections::Rules;
 use crate::controller::machine::Machine;
-use crate::error::ApiError;
+use crate::error::{ApiError, ErrorCode};
 use crate::metadata::configs::ResourceType;
 use crate::metadata::features::ELR_VERSION;
 use crate::metadata::topics::PartitionRegistration;
@@ -29,6 +29,12 @@ impl Machine {
     ) -> Result<Vec<VersionedRecord>, ApiError> {
         if !overrides.is_empty() {
             dynamic::validate_topic(&self.config, overrides)?;
+        }
+        // Brokers read these logs themselves, and must do so without the store.
+        let is_internal = topic.starts_with("__") || topic == self.config.schema_registry_topic();
+        if is_internal && overrides.get(DISKLESS_ENABLE).is_some_and(|text| is_true(text)) {
+            let why = "An internal topic cannot have diskless.enable=true.";
+            return Err(ApiError::new(ErrorCode::InvalidConfig, why));
         }
         let record = |(name, value): (&String, &String)| ConfigRecord {
             resource_type: ResourceType::TOPIC.0,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 
-use crate::client::Pool;
+use crate::client::{Pool, identity};
 use crate::config::Config;
 use crate::error::ErrorCode;
 use crate::metadata::Image;
@@ -56,6 +56,19 @@ impl Peers {
             tracing::debug!(api = R::NAME, node, %error, "no answer of a broker");
             error.into()
         })
+    }
+
+    /// Whether the broker `node` runs Vltava.
+    ///
+    /// # Errors
+    /// As for [`Peers::ask`].
+    pub async fn is_vltava(&self, node: NodeId) -> Result<bool, ErrorCode> {
+        let address = self.address(node).ok_or(ErrorCode::BrokerNotAvailable)?;
+        let asking = async {
+            let connection = self.connections.connection(&address).await?;
+            identity::is_vltava(&connection).await
+        };
+        asking.await.map_err(Into::into)
     }
 
     fn address(&self, node: NodeId) -> Option<String> {

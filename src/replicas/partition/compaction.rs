@@ -12,7 +12,9 @@ use super::replica::Replica;
 use crate::error::{Error, ErrorCode};
 use crate::log::Log;
 use crate::log::checkpoint::{CLEANER_OFFSETS, RECOVERY_POINTS};
-use crate::log::cleaner::{Basis, Candidate, Limits, Replacement, Stats, Work, is_stopped};
+use crate::log::cleaner::{
+    Basis, Candidate, Inlining, Limits, Replacement, Stats, Work, is_stopped,
+};
 use crate::metrics::Cleaned;
 use crate::types::{Millis, TopicIdPartition};
 
@@ -20,6 +22,8 @@ use crate::types::{Millis, TopicIdPartition};
 const STRIDE: u64 = 256 << 10;
 /// The longest sleep of a thread for the rate, in ms. After that it checks whether its work is still wanted.
 const NAP_MAX_MS: Millis = 300;
+/// The bytes of real batches that are read from shared objects at once.
+const INLINING_BYTES: usize = 8 << 20;
 
 /// The compaction of one log.
 pub(super) struct Compaction {
@@ -91,6 +95,9 @@ impl Compaction {
     async fn clean(&self, now: Millis) -> Result<Stats, Early> {
         let prepare = |log: &mut Log| Ok::<_, Error>((log.prepare_cleaning()?, log.truncations()));
         let (basis, truncations) = self.replica.with_log(prepare).await??;
+        if self.replica.is_diskless() {
+            self.inline().await?;
+        }
         let damaged_at = basis.damaged_at();
         let done = self.compact(basis, truncations, now).await;
         // Consumers report damage too, but perhaps none reads these records, and the log would grow for ever. Where the
@@ -103,6 +110,34 @@ impl Compaction {
             self.replica.report_damage(*offset, error);
         }
         done
+    }
+
+    /// Puts the real batches in the place of the references, in all segments that may be compacted.
+    async fn inline(&self) -> Result<(), Early> {
+        let diskless = self.spec.table.diskless().ok_or(ErrorCode::KafkaStorageError)?;
+        let (view, below) = (self.replica.view().await?, self.candidate.first_uncleanable);
+        self.note_synced().await?;
+        loop {
+            let (log, settings) = (view.clone(), self.replica.settings().log.clone());
+            let begun =
+                crate::blocking::spawn_blocking(move || Inlining::begin(&log, &settings, below));
+            let Some(mut inlining) = begun.await?? else { return Ok(()) };
+            while let Some(offsets) = inlining.rest() {
+                let real = match diskless.read_real(&view, offsets, INLINING_BYTES).await {
+                    Ok(real) => real,
+                    // The store is away, or retention has deleted the segment. The next round tries again.
+                    Err(Error::Api(refusal)) => return Err(refusal.code.into()),
+                    Err(error) => return Err(error.into()),
+                };
+                let mut pace = self.pace();
+                let pushing = crate::blocking::spawn_blocking(move || {
+                    inlining.push(&real).map(|()| pace.take(real.len() as u64).then_some(inlining))
+                });
+                inlining = pushing.await??.ok_or(ErrorCode::None)?;
+            }
+            let replacement = crate::blocking::spawn_blocking(move || inlining.finish()).await??;
+            self.replace(Arc::new(replacement)).await?;
+        }
     }
 
     async fn compact(&self, basis: Basis, truncations: u64, now: Millis) -> Result<Stats, Early> {

@@ -17,7 +17,9 @@ impl PartitionManager {
         let settings = settings
             .or_encrypted_with(own_settings::former_master_key(image, topic))
             .for_topic(topic);
-        if settings.log.tier.is_some() && self.spec.table.tier().is_none() {
+        if (settings.log.tier.is_some() || settings.log.diskless)
+            && self.spec.table.tier().is_none()
+        {
             self.settings.warn_of_missing_tier(topic);
         }
         settings

@@ -208,6 +208,11 @@ impl Replica {
         self.settings().log.tier.is_some()
     }
 
+    /// Whether the topic has `diskless.enable`, so that the log has references in the place of records.
+    pub fn is_diskless(&self) -> bool {
+        self.settings().log.diskless
+    }
+
     /// The topic's metrics.
     pub const fn traffic(&self) -> &Arc<TopicCounts> {
         &self.traffic

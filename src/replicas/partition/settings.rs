@@ -204,6 +204,7 @@ fn log_settings(config: &LogConfig, broker: &Config) -> LogSettings {
         encryption_key: config.encryption_key.clone(),
         encryption_off: config.encryption_off,
         tier: config.remote.enable.then_some(tier),
+        diskless: config.diskless,
     }
 }
 

@@ -16,6 +16,7 @@ use tokio::sync::watch;
 
 use super::future_log::Move;
 use super::replica::Replica;
+use crate::diskless::Diskless;
 use crate::remote_log::Tier;
 use crate::types::{Offset, TopicIdPartition, TopicPartition};
 
@@ -96,6 +97,11 @@ impl PartitionTable {
     /// The tiered storage of the replicas; none without `remote.log.storage.system.enable`.
     pub const fn tier(&self) -> Option<&Arc<Tier>> {
         self.tier.as_ref()
+    }
+
+    /// The shared objects of diskless topics, which are in the store of tiered storage.
+    pub fn diskless(&self) -> Option<&Arc<Diskless>> {
+        self.tier.as_ref().map(|tier| &tier.diskless)
     }
 
     /// The replica of a partition, if this node has one.

@@ -37,7 +37,7 @@ pub use crate::types::REMOTE_LOG_TOPIC;
 /// The warning of a broker that has tiered topics, and no tiered storage.
 pub const SYSTEM_IS_OFF: &str = "remote.log.storage.system.enable is off here, so tiered topics are not copied, their \
      copies are not read, and their local segments stay (set it again; remote.log.copy.disable=true makes a topic's \
-     copies read-only)";
+     copies read-only). Diskless topics can be neither written nor read";
 
 #[cfg(test)]
 mod tests;

@@ -15,6 +15,7 @@ use super::copies::Copies;
 use crate::archive::Archive;
 use crate::clock::Clock;
 use crate::config::Config;
+use crate::diskless::Diskless;
 use crate::metrics::Metrics;
 use crate::types::{Offset, PartitionId, TopicIdPartition};
 
@@ -22,6 +23,8 @@ use crate::types::{Offset, PartitionId, TopicIdPartition};
 pub struct Tier {
     /// The store with the copies.
     pub storage: Archive,
+    /// The shared objects of diskless topics, in the same store.
+    pub diskless: Arc<Diskless>,
     /// The node's configuration, dynamic values included.
     pub config: Arc<ArcSwap<Config>>,
     /// The time.
@@ -47,13 +50,16 @@ impl Tier {
     /// Tiered storage whose metadata, in a topic of so many `partitions`, is not read yet.
     pub fn new(
         storage: Archive,
+        cluster_id: &str,
         partitions: u32,
         config: Arc<ArcSwap<Config>>,
         clock: Clock,
         metrics: Arc<Metrics>,
     ) -> Self {
+        let diskless = Diskless::new(storage.clone(), cluster_id, &config.load());
         Self {
             storage,
+            diskless,
             config,
             clock,
             metrics,

@@ -93,7 +93,8 @@ impl Remote {
             }
             // The copy ends in offsets without records: the topic was compacted once.
             from = piece.until.max(from + 1);
-            if from < up_to && from >= self.view.local_start_offset() {
+            if from < up_to && from >= self.view.local_start_offset() && !self.replica.is_diskless()
+            {
                 let view = self.view.clone();
                 return aside(move || {
                     Ok(view.read(from, max_bytes, true, up_to)?.to_vec()?.into())

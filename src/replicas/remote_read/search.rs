@@ -46,7 +46,13 @@ pub async fn first_since(
         let found = search.await.map_err(|_| ErrorCode::UnknownServerError)?;
         // Otherwise a segment may have been deleted before it was searched.
         if !replica.is_tiered() || next.max(view.log_start_offset()) >= view.local_start_offset() {
-            return found.map_err(|error| failed(&error));
+            return match found.map_err(|error| failed(&error))? {
+                Some(batch) if replica.is_diskless() => {
+                    let diskless = table.diskless().ok_or(ErrorCode::KafkaStorageError)?;
+                    diskless.find_record(view, batch, timestamp).await
+                }
+                found => Ok(found),
+            };
         }
     }
 }

@@ -204,13 +204,20 @@ async fn originals(
     let (wanted, end) = (letters.clone(), view.high_watermark());
     let copied = match Remote::new(&context.partitions, &replica, &view) {
         Ok(remote) if (view.log_start_offset()..view.local_start_offset()).contains(&from) => {
-            remote.read((from, end), READ_BYTES, false).await.ok()
+            remote.read((from, end), READ_BYTES, false).await.ok().map(|records| records.bytes)
+        }
+        _ if replica.is_diskless() => {
+            let Some(diskless) = context.partitions.diskless() else { return nothing };
+            let Ok(real) = diskless.read_real(&view, (from, end), READ_BYTES).await else {
+                return nothing;
+            };
+            Some(real)
         }
         _ => None,
     };
     let reading = crate::blocking::spawn_blocking(move || {
         let batches = match copied {
-            Some(records) => records.bytes,
+            Some(batches) => batches,
             None => view.read(from, READ_BYTES, true, end).ok()?.to_vec().ok()?.into(),
         };
         Some(collect(&batches, from, &wanted))

@@ -314,6 +314,12 @@ accessors! {
 
     // Vltava's own.
     pub client_telemetry_series_max: i64 = "client.telemetry.series.max";
+    pub diskless_buffer_bytes: i32 = "diskless.buffer.bytes";
+    pub diskless_cache_bytes: i64 = "diskless.cache.bytes";
+    pub diskless_linger_ms: i32 = "diskless.linger.ms";
+    pub diskless_object_bytes: i32 = "diskless.object.bytes";
+    pub diskless_sweep_interval_ms: i64 = "diskless.sweep.interval.ms";
+    pub diskless_upload_timeout_ms: i32 = "diskless.upload.timeout.ms";
     pub encryption_keys_location: text = "encryption.keys.location";
     pub log_encryption_key: text = "log.encryption.key";
     pub logging_format: text = "logging.format";

@@ -311,8 +311,9 @@ pub fn validate_topic_change(
     before: &Settings,
     settings: &Settings,
 ) -> Result<(), ApiError> {
-    let changed = LogConfig::new(config, settings);
-    changed.and_then(|changed| changed.check_switched_off(before)).map_err(invalid_config)
+    let changed = LogConfig::new(config, settings).map_err(invalid_config)?;
+    changed.check_same_kind(before).map_err(invalid_config)?;
+    changed.check_switched_off(before).map_err(invalid_config)
 }
 
 /// Checks the settings that a group would have against the bounds that the broker sets.

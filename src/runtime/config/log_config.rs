@@ -113,6 +113,8 @@ pub struct LogConfig {
     pub follower_replication_throttled_replicas: Vec<String>,
     /// The settings for tiered storage.
     pub remote: RemoteConfig,
+    /// Whether the records are in shared objects.
+    pub diskless: bool,
     /// Whether share groups may use the topic as their dead-letter queue.
     pub takes_dead_letters: bool,
     /// The name of the master key for new segments; none if the setting names none.
@@ -143,6 +145,7 @@ impl LogConfig {
             return Err(NO_MASTER_KEYS.to_owned());
         }
         config.check_tiered(broker)?;
+        config.check_diskless(broker)?;
         Ok(config)
     }
 
@@ -208,6 +211,7 @@ impl LogConfig {
                 copy_lag_ms: read.long("remote.copy.lag.ms")?,
                 copy_lag_bytes: read.long("remote.copy.lag.bytes")?,
             },
+            diskless: read.boolean("diskless.enable"),
             takes_dead_letters: read.boolean("errors.deadletterqueue.group.enable"),
             encryption_key: master_key(read.text("encryption.key")).map(Arc::from),
             encryption_off: read.text("encryption.key") == "none",

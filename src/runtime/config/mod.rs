@@ -33,6 +33,7 @@
 mod accessors;
 mod check;
 pub mod describe;
+mod diskless;
 pub mod dynamic;
 mod environment;
 mod java_switches;
@@ -50,6 +51,7 @@ mod tiered;
 mod value;
 
 pub use check::refused_by_kafka;
+pub use diskless::{DISKLESS_ENABLE, DISKLESS_IN_CLEAR};
 pub use environment::JAAS_FILE;
 pub(crate) use environment::settings_in_container;
 pub use java_switches::{SwitchEffect, java_switch, switch_effect};
@@ -64,5 +66,5 @@ pub use record_filter::RecordFilter;
 pub use reference::page as reference_page;
 pub use server::{Config, Overlay, Remarks, Roles};
 pub use source::Sources;
-pub use tiered::{NOT_IN_CLEAR, RemoteConfig};
+pub use tiered::{NOT_IN_CLEAR, RemoteConfig, is_true};
 pub use value::{Value, java_double, parse_duration, parse_list, parse_value};

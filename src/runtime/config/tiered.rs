@@ -158,7 +158,8 @@ impl LogConfig {
     }
 }
 
-fn is_true(text: &str) -> bool {
+/// Whether the text of a setting says true.
+pub fn is_true(text: &str) -> bool {
     text.trim().eq_ignore_ascii_case("true")
 }
 

@@ -13,7 +13,7 @@ pub use points::{Held, hold, pass, plant};
 
 /// Every mistake that can be planted.
 #[cfg(any(debug_assertions, feature = "faults"))]
-pub const PLANTED: [&str; 18] = [
+pub const PLANTED: [&str; 20] = [
     "acknowledged-before-replicated",
     "no-deduplication-after-election",
     "high-watermark-ahead",
@@ -32,6 +32,8 @@ pub const PLANTED: [&str; 18] = [
     "start-raised-to-local",
     "copy-without-aborted",
     "copy-expired-early",
+    "reference-without-object",
+    "needed-object-swept",
 ];
 
 /// No mistake can be planted in a released binary.

@@ -455,7 +455,7 @@ fn context(
     let current = Arc::new(ArcSwap::new(config.clone()));
     let (image, quorum) = (Arc::<ArcSwap<Image>>::default(), Quorum::default());
     let metrics = Metrics::new();
-    let tier = remote.map(|remote| remote.tier(&current, clock, &metrics));
+    let tier = remote.map(|remote| remote.tier(cluster_id, &current, clock, &metrics));
     let partitions = Arc::new(PartitionTable::with_tier(tier));
     let share_coordinator = share_state::coordinator(&current, clock, &metrics);
     Arc::new_cyclic(|context| {

@@ -69,12 +69,20 @@ impl Opened {
     /// The handle for the node's replicas.
     pub(super) fn tier(
         &self,
+        cluster_id: &str,
         config: &Arc<ArcSwap<Config>>,
         clock: &Clock,
         metrics: &Arc<Metrics>,
     ) -> Arc<Tier> {
         let (storage, partitions) = (self.storage.clone(), self.settings.partitions);
-        Arc::new(Tier::new(storage, partitions, config.clone(), clock.clone(), metrics.clone()))
+        Arc::new(Tier::new(
+            storage,
+            cluster_id,
+            partitions,
+            config.clone(),
+            clock.clone(),
+            metrics.clone(),
+        ))
     }
 
     /// The parts of the actors, which run on `thread`.

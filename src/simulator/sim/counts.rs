@@ -30,9 +30,10 @@ pub(super) enum Event {
     LocalDeletion,
     StoreFault,
     Expiry,
+    Reference,
 }
 
-const TEXTS: [(Event, &str); 23] = [
+const TEXTS: [(Event, &str); 24] = [
     (Event::PowerFailure, "power failures"),
     (Event::Delivery, "share groups: records delivered"),
     (Event::Redelivery, "share groups: records delivered again"),
@@ -56,6 +57,7 @@ const TEXTS: [(Event, &str); 23] = [
     (Event::LocalDeletion, "tiered storage: local starts that moved past copied records"),
     (Event::StoreFault, "tiered storage: faults of the store"),
     (Event::Expiry, "tiered storage: records deleted by request"),
+    (Event::Reference, "diskless topics: references in the logs at the end"),
 ];
 
 /// The counts of one run, or of many. Displayed with one line for each kind of event.

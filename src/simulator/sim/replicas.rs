@@ -8,6 +8,7 @@ use super::clients::LEDGER;
 use super::counts::Event;
 use super::diary::Diary;
 use super::home::Home;
+use crate::log::reference::Reference;
 use crate::log::view::PartitionView;
 use crate::metadata::Image;
 use crate::types::{LeaderEpoch, METADATA_TOPIC, NodeId, Offset, TopicIdPartition, Uuid};
@@ -127,7 +128,9 @@ impl Replicas {
                     self.diary.find(format!("node {node} lacks {name}@{offset}"));
                 }
                 let (last, epoch) = (header.last_offset(), header.partition_leader_epoch);
-                let found = (last, epoch, if is_compacted { 0 } else { header.crc });
+                // A copy in remote storage has the real batch, and so has a segment that was repaired from it.
+                let crc = Reference::of(&batch).ok().flatten().map_or(header.crc, |real| real.crc);
+                let found = (last, epoch, if is_compacted { 0 } else { crc });
                 let known = committed.entry(header.base_offset).or_insert(found);
                 if *known != found {
                     self.diary.find(format!(

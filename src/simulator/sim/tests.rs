@@ -165,6 +165,7 @@ fn tiered_topics_meet_their_faults() {
     let counts = follow(plan, Course { features, steps });
     let counts = counts.unwrap_or_else(|finding| panic!("{}", text(&finding)));
     assert!(counts.of(Event::Copy) > 0 && counts.of(Event::LocalDeletion) >= 10, "{counts}");
+    assert!(counts.of(Event::Reference) > 0, "{counts}");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //!
 //! The objects are read as they lie there, without the remote log metadata: a node must not be believed about them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::clients::topics;
@@ -13,6 +13,7 @@ use super::known::Known;
 use super::replicas::{Committed, Replicas};
 use super::world::World;
 use crate::clock::Clock;
+use crate::log::reference::Reference;
 use crate::log::view::PartitionView;
 use crate::object_store::{Faults, Memory};
 use crate::types::{Offset, TopicIdPartition, Uuid};
@@ -20,6 +21,8 @@ use crate::wire::records::split;
 
 /// How long the leaders may take to copy their closed segments after all faults.
 const COPYING_MAX: Duration = Duration::from_secs(180);
+/// The most bytes of references that one look follows.
+const READ_BYTES: usize = 16 << 20;
 const LOOK: Duration = Duration::from_millis(500);
 
 /// How long a node repeats a request to the store.
@@ -40,6 +43,9 @@ pub(super) const SETTINGS: &[(&str, &str)] = &[
     ("rlmm.config.remote.log.metadata.consume.wait.ms", "10000"),
     ("remote.log.manager.task.interval.ms", "1500"),
     ("remote.log.manager.task.retry.backoff.max.ms", "3000"),
+    ("diskless.linger.ms", "20"),
+    ("diskless.cache.bytes", "200000"),
+    ("diskless.sweep.interval.ms", "1500"),
     ("log.initial.task.delay.ms", "2000"),
     ("log.retention.check.interval.ms", "3000"),
 ];
@@ -50,19 +56,24 @@ pub(super) struct Bucket {
     pub(super) store: Memory,
     /// The local start of each replica in a node's life, when it was last looked at.
     checked: BTreeMap<(Uuid, TopicIdPartition), Offset>,
+    /// How far the references of each replica in a node's life were followed.
+    followed: BTreeMap<(Uuid, TopicIdPartition), Offset>,
 }
 
 impl Bucket {
     /// An empty store.
     pub(super) fn new(diary: Diary) -> Self {
-        Self { diary, store: Memory::new(Clock::simulated(BEGINNING, 0)), checked: BTreeMap::new() }
+        let store = Memory::new(Clock::simulated(BEGINNING, 0));
+        Self { diary, store, checked: BTreeMap::new(), followed: BTreeMap::new() }
     }
 
     /// Looks at the records that have left the disks since the last time; with `all`, at all of them again.
     pub(super) fn check(&mut self, homes: &[Home], replicas: &Replicas, known: &Known, all: bool) {
         if all {
             self.checked.clear();
+            self.followed.clear();
         }
+        self.check_references(homes, known, all);
         for (home, node) in homes.iter().filter_map(|home| Some((home, home.node.as_ref()?))) {
             for replica in node.replicas().all().iter().filter(|replica| replica.is_tiered()) {
                 let Some(view) = replica.open_view() else { continue };
@@ -87,6 +98,39 @@ impl Bucket {
                     self.diary.find(format!(
                         "{name}@{offset} is neither on node {id} nor in a whole copy"
                     ));
+                }
+            }
+        }
+    }
+
+    /// Each new committed reference must lead to an object, unless its records are deleted or in a whole copy.
+    fn check_references(&mut self, homes: &[Home], known: &Known, is_end: bool) {
+        let keys = self.store.keys();
+        let paths = keys.iter().filter_map(|key| key.strip_prefix("diskless/")?.split_once('/'));
+        let paths: BTreeSet<&str> = paths.map(|(_cluster, path)| path).collect();
+        for node in homes.iter().filter_map(|home| home.node.as_ref()) {
+            for replica in node.replicas().all().iter().filter(|replica| replica.is_diskless()) {
+                let Some(view) = replica.open_view() else { continue };
+                let (life, name) = ((node.incarnation_id(), replica.id), &replica.name);
+                let from = self.followed.get(&life).copied().unwrap_or(0);
+                let from = from.max(view.local_start_offset()).max(known.deleted(name));
+                // A disk that fails is a fault of the simulation.
+                let read = view.read(from, READ_BYTES, true, view.high_watermark()).ok();
+                let bytes = read.and_then(|data| data.to_vec().ok()).unwrap_or_default();
+                for batch in split(&bytes).flatten() {
+                    let offset = batch.header().base_offset;
+                    self.followed.insert(life, batch.header().next_offset());
+                    let Ok(Some(reference)) = Reference::of(&batch) else { continue };
+                    self.diary.count(Event::Reference, usize::from(is_end));
+                    let path = reference.object.path();
+                    let is_copied = || {
+                        self.batches(&view, replica.id, offset).iter().any(|(at, _)| *at == offset)
+                    };
+                    if !paths.contains(path.as_str()) && !is_copied() {
+                        self.diary
+                            .find(format!("{name}@{offset} refers to {path}, which is missing"));
+                        return;
+                    }
                 }
             }
         }

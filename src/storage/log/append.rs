@@ -14,6 +14,7 @@ use super::Log;
 use super::producers::{
     AppendedBatch, Beginning, Candidate, Guard, Origin, Staged, Verifications, Voucher, marker,
 };
+use super::reference::bytes_elsewhere;
 use crate::error::{ApiError, Error, ErrorCode};
 use crate::types::{LeaderEpoch, Millis, Offset};
 use crate::wire::records::{Batch, BatchHeader, NO_TIMESTAMP, TimestampType, split};
@@ -208,10 +209,11 @@ impl Log {
         self.buffer.parsed.clear();
         let mut size =
             Size { bytes: records.len() as u64, max_timestamp: NO_TIMESTAMP, offsets: 0 };
-        let mut batches = split(records);
+        let (mut batches, mut elsewhere) = (split(records), 0);
         for batch in &mut batches {
-            let header =
-                *batch.map_err(|error| ApiError::new(error.code(), error.to_string()))?.header();
+            let batch = batch.map_err(|error| ApiError::new(error.code(), error.to_string()))?;
+            let header = *batch.header();
+            elsewhere += bytes_elsewhere(&header, batch.bytes());
             if header.last_offset_delta < 0 {
                 return Err(ErrorCode::InvalidRecord.into());
             }
@@ -236,7 +238,7 @@ impl Log {
             );
             return Err(ApiError::new(ErrorCode::RecordListTooLarge, text));
         }
-        size.bytes += overhead;
+        size.bytes = (size.bytes + overhead).saturating_add_signed(elsewhere);
         Ok(size)
     }
 

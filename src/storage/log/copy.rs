@@ -7,6 +7,7 @@ use std::ops::Range;
 
 use super::index::{IndexEntry, OffsetEntry, TimeEntry};
 use super::lookup::{TimedOffset, first_record};
+use super::reference::is_reference;
 use super::txn_index::{self, AbortedTxn};
 use crate::encryption::is_encrypted;
 use crate::error::Error;
@@ -105,6 +106,9 @@ pub fn check_batches(bytes: &[u8], offsets: Range<Offset>, is_end: bool) -> Chec
         }
         if is_encrypted(&header) {
             break Some(format!("the batch at offset {base} is encrypted with a node's key"));
+        }
+        if is_reference(&header) {
+            break Some(format!("the batch at offset {base} is a reference to a shared object"));
         }
         position += header.size_in_bytes();
         if base == next {

@@ -7,6 +7,7 @@ use super::Log;
 use super::append::{Appended, PendingAppend, Size};
 use super::epochs::Epochs;
 use super::producers::Origin;
+use super::reference::bytes_elsewhere;
 use crate::encryption::is_encrypted;
 use crate::error::{ApiError, Error, ErrorCode};
 use crate::types::{LeaderEpoch, Millis, NONE, Offset};
@@ -95,7 +96,7 @@ impl Log {
                 );
                 return Err(ApiError::new(ErrorCode::OffsetOutOfRange, text).into());
             }
-            self.make_room(&header, now)?;
+            self.make_room(&header, bytes_elsewhere(&header, batch.bytes()), now)?;
             self.assign_epoch(header.partition_leader_epoch, header.base_offset)?;
             if header.has_producer_id() {
                 let append = PendingAppend::new(Bytes::new(), Origin::Replication);
@@ -109,9 +110,15 @@ impl Log {
     }
 
     /// Rolls if the batch does not fit, after writing the batches before it.
-    fn make_room(&mut self, header: &BatchHeader, now: Millis) -> Result<(), Error> {
+    fn make_room(
+        &mut self,
+        header: &BatchHeader,
+        elsewhere: i64,
+        now: Millis,
+    ) -> Result<(), Error> {
+        let stored = header.size_in_bytes() as u64 + self.buffer.overhead(1);
         let size = Size {
-            bytes: header.size_in_bytes() as u64 + self.buffer.overhead(1),
+            bytes: stored.saturating_add_signed(elsewhere),
             max_timestamp: header.max_timestamp,
             offsets: Offset::from(header.last_offset_delta) + 1,
         };

@@ -2,11 +2,13 @@
 //!
 //! Producers set the timestamps, which need not grow, so there is no binary search. Each segment knows its newest
 //! timestamp. The first segment that is new enough is searched batch by batch, from the last time index entry below the
-//! wanted time on. Only a batch that is new enough is unpacked.
+//! wanted time on. Only a batch that is new enough is unpacked. For a reference the answer is its first offset and its
+//! newest timestamp, and the caller searches the real batch.
 
 use std::sync::Arc;
 
 use super::index::floor_timestamp;
+use super::reference::is_reference;
 use super::scan::{Bad, Scanner};
 use super::segment::Segment;
 use super::view::PartitionView;
@@ -125,8 +127,12 @@ fn find(
             batch.check_crc().map_err(|bad| corrupt(found.position, &bad.into()))?;
         }
         let batch = segment.place().plain(batch, &mut buffer)?;
+        let leader_epoch = found.header.partition_leader_epoch;
+        if is_reference(batch.header()) {
+            let (timestamp, offset) = (found.header.max_timestamp, found.header.base_offset);
+            return Ok(Some(TimedOffset { timestamp, offset, leader_epoch }));
+        }
         if let Some(record) = first_record(&batch, &wanted)? {
-            let leader_epoch = found.header.partition_leader_epoch;
             return Ok(Some(TimedOffset {
                 timestamp: record.timestamp,
                 offset: record.offset,

@@ -202,6 +202,9 @@ mod tiered;
 // A closed segment, checked and ready to be copied.
 pub mod original;
 
+// The stored form of a batch whose records are in a shared object.
+pub mod reference;
+
 // Compaction.
 pub mod cleaner;
 

@@ -1,15 +1,18 @@
 //! A closed segment, made ready to be copied to remote storage. Any thread may do this; it reads the whole segment.
 //!
 //! The copy may soon be the only one, so every batch is checked, and the indexes are made anew from the batches.
-//! Encrypted batches are handed out plain: a copy is encrypted as a whole, and Kafka must be able to read it.
+//! Encrypted batches are handed out plain: a copy is encrypted as a whole, and Kafka must be able to read it. For the
+//! same reason a copy has the real batches in the place of references.
 
 use std::io::{self, IoSlice};
+use std::ops::Range;
 use std::sync::Arc;
 
 use super::epochs::{self, Epochs};
 use super::files::{File, read_exact_at};
 use super::index::{IndexEntry, OffsetEntry, TimeEntry};
 use super::producers::{Producers, marker, snapshot};
+use super::reference::Reference;
 use super::scan::{Bad, Found, Scanner};
 use super::segment::{Place, Segment};
 use super::{names, txn_index};
@@ -24,9 +27,11 @@ const RUN_BYTES: u64 = 256 << 10;
 /// The content of a copy.
 #[derive(Debug)]
 pub struct Original {
-    /// The plain batches.
+    /// The plain batches, unless there are `references`.
     pub file: Arc<dyn File>,
-    /// Their length in bytes.
+    /// The stored batches, if any of them is a reference. Size and indexes are those of the real ones.
+    pub references: Option<References>,
+    /// The length of the batches in bytes.
     pub size: u64,
     /// Whether any batch is encrypted on the disk.
     pub is_encrypted: bool,
@@ -57,6 +62,7 @@ struct Indexing {
     runs: Vec<(u64, u64)>,
     is_encrypted: bool,
     has_transactions: bool,
+    has_references: bool,
 }
 
 impl Indexing {
@@ -116,7 +122,13 @@ impl Segment {
         }
         epochs.truncate_from_end(end);
         let (place, runs) = (self.place().clone(), indexing.runs);
+        let references = indexing.has_references.then(|| References {
+            file: file.clone(),
+            place: place.clone(),
+            runs: runs.clone(),
+        });
         Ok(Original {
+            references,
             file: if indexing.is_encrypted {
                 Arc::new(Decrypting { file, place, runs })
             } else {
@@ -160,10 +172,38 @@ impl Segment {
                 let ends = if found.header.is_control() { marker(&batch) } else { None };
                 producers.replay(&found.header, ends);
             }
-            let len = self.place().plain(batch, &mut buffer)?.bytes().len() as u64;
+            let plain = self.place().plain(batch, &mut buffer)?;
+            let reference = Reference::of(&plain)?;
+            indexing.has_references |= reference.is_some();
+            let len = reference.map_or(plain.bytes().len() as u64, |real| real.size.into());
             indexing.add(&found, offset, len, u64::from(interval));
         }
         Ok(indexing)
+    }
+}
+
+/// A file with references, whose parts are found by the positions of the real batches.
+#[derive(Debug)]
+pub struct References {
+    file: Arc<dyn File>,
+    place: Arc<Place>,
+    /// As in [`Indexing`], and at last the ends.
+    runs: Vec<(u64, u64)>,
+}
+
+impl References {
+    /// The stored batches whose real form includes `range`, and the number of their real bytes before it. Waits for
+    /// the disk.
+    pub fn around(&self, range: Range<u64>) -> Result<(Vec<u8>, usize), Error> {
+        let first = self.runs.partition_point(|(real, _)| *real <= range.start).saturating_sub(1);
+        let behind = self.runs.partition_point(|(real, _)| *real < range.end).max(first);
+        let Some((from, to)) = self.runs.get(first).zip(self.runs.get(behind)) else {
+            return Err(Error::Corrupt(format!("the segment ends before byte {}", range.end)));
+        };
+        let (mut stored, mut plain) = (vec![0; (to.1 - from.1) as usize], Vec::new());
+        read_exact_at(&*self.file, &mut stored, from.1)?;
+        self.place.decrypt(&stored, &mut plain)?;
+        Ok((plain, (range.start - from.0) as usize))
     }
 }
 

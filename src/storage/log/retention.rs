@@ -128,9 +128,11 @@ impl Log {
     ) -> Result<(), Error> {
         let Ok(limit) = u64::try_from(limit) else { return Ok(()) };
         // A segment is only removed if the rest still has `retention.bytes`.
-        let Some(mut excess) = self.size().checked_sub(limit) else { return Ok(()) };
+        let settings = self.settings.clone();
+        let size: u64 = self.view.segments().iter().map(|one| settings.counted_size(one)).sum();
+        let Some(mut excess) = size.checked_sub(limit) else { return Ok(()) };
         self.delete_front(now, done, |segment, _| {
-            let fits = excess.checked_sub(segment.size());
+            let fits = excess.checked_sub(settings.counted_size(segment));
             excess = fits.unwrap_or(excess);
             Ok(fits.is_some())
         })
@@ -155,7 +157,7 @@ impl Log {
         &mut self,
         now: Millis,
         done: &mut Retained,
-        mut goes: impl FnMut(&Segment, Option<&Arc<Segment>>) -> Result<bool, Error>,
+        mut goes: impl FnMut(&Arc<Segment>, Option<&Arc<Segment>>) -> Result<bool, Error>,
     ) -> Result<(), Error> {
         let mut segments = self.view.segments().to_vec();
         let committed = self.view.high_watermark();

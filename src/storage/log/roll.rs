@@ -10,18 +10,28 @@ use super::{Log, names};
 use crate::error::Error;
 use crate::types::{Millis, Offset};
 
+/// The most bytes of references in a segment: each may cost a request when the segment is copied, and all are read
+/// when its real size is first wanted.
+const REFERENCES_BYTES_MAX: u64 = 8 << 20;
+
 impl Log {
     /// Whether an append of this size needs a new segment. The reasons: `segment.bytes`, the range of relative offsets
     /// (32 bits in both indexes), the topic's encryption, `segment.index.bytes`, and `segment.ms`. An empty segment
     /// is only replaced if it cannot hold the offset.
     pub(super) fn should_roll(&self, size: &Size, first_offset: Offset, now: Millis) -> bool {
         let active = &self.active;
-        let filled = active.segment.size() + self.buffer.bytes;
+        let buffered = self.buffer.bytes.saturating_add_signed(self.buffer.elsewhere);
+        let filled = self.settings.counted_size(&active.segment) + buffered;
         let last_relative = first_offset + size.offsets - 1 - active.segment.base_offset();
         if filled + size.bytes > u64::from(self.settings.segment_bytes)
             || last_relative > Offset::from(i32::MAX)
         {
             return filled > 0 || last_relative > Offset::from(i32::MAX);
+        }
+        if self.settings.diskless
+            && active.segment.size() + self.buffer.bytes > REFERENCES_BYTES_MAX
+        {
+            return true;
         }
         if filled > 0 && self.is_encrypted_otherwise() {
             return true;

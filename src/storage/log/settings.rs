@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use super::segment::Segment;
 use crate::types::Millis;
 
 /// The settings of one log, under the names of Kafka's topic configuration. −1 means "no limit" for the same keys as in
@@ -58,6 +59,8 @@ pub struct LogSettings {
     pub encryption_off: bool,
     /// Some if the topic has `remote.storage.enable`: the log may then start before its first segment.
     pub tier: Option<TierSettings>,
+    /// `diskless.enable`: the batches may be references, and limits count the real ones.
+    pub diskless: bool,
 }
 
 /// The settings of a log with copies in remote storage.
@@ -98,11 +101,17 @@ impl Default for LogSettings {
             encryption_key: None,
             encryption_off: false,
             tier: None,
+            diskless: false,
         }
     }
 }
 
 impl LogSettings {
+    /// The size of a segment as limits count it: with the batches that its references stand for.
+    pub fn counted_size(&self, segment: &Arc<Segment>) -> u64 {
+        if self.diskless { segment.real_size() } else { segment.size() }
+    }
+
     /// Whether records of the active segment are synced, and not only those of closed segments.
     pub const fn syncs_records(&self) -> bool {
         self.flush_messages < i64::MAX || self.flush_ms < i64::MAX

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::append::Appended;
+use super::reference::bytes_elsewhere;
 use crate::encryption::{DataKey, Nonces, OVERHEAD};
 use crate::types::Offset;
 use crate::wire::records::{BatchHeader, checksum_of};
@@ -47,6 +48,8 @@ pub(super) struct WriteBuffer {
     pub(super) results: Vec<(usize, Appended)>,
     /// The length of all batches.
     pub(super) bytes: u64,
+    /// The bytes that the real batches have more than the references among them.
+    pub(super) elsewhere: i64,
     /// The offset of the next batch.
     pub(super) next_offset: Offset,
     /// The size of the segment's larger index: no batch of the buffer is entered before all of it is written.
@@ -61,6 +64,7 @@ impl WriteBuffer {
     pub(super) fn push(&mut self, header: &BatchHeader, records: &Bytes, at: usize, stamped: bool) {
         debug_assert!(header.base_offset >= self.next_offset, "offsets only grow");
         let (body, end) = (at + BatchHeader::SIZE, at + header.size_in_bytes());
+        self.elsewhere += bytes_elsewhere(header, &records[at..end]);
         if self.encryption.is_some() {
             return self.push_encrypted(*header, &records[body..end], stamped);
         }
@@ -137,6 +141,7 @@ impl WriteBuffer {
         self.batches.clear();
         self.results.clear();
         self.bytes = 0;
+        self.elsewhere = 0;
         self.encryption = None;
     }
 }

@@ -15,6 +15,7 @@ use super::board::Failing;
 use super::copying::Failure;
 use super::machine::pace::backoff;
 use super::machine::schedule::Schedule;
+use super::sweeping::Round;
 use super::{Tiering, chance, duration};
 use crate::partition::replica::Replica;
 use crate::supervision::{DeathWatch, Stop};
@@ -32,6 +33,9 @@ const LAG_MS: [Millis; 2] = [10_000, 300_000];
 const LASTING_PAUSES: Millis = 10;
 /// How often the catalogs are searched for deleted topics.
 const MISSING_EVERY_MS: Millis = 5_000;
+
+/// After so many rounds without a sweep of shared objects, the node's status tells of it.
+const SWEEP_FAILURES_MAX: u32 = 6;
 
 /// The facts about a replica whose change makes it have a turn at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -324,6 +328,35 @@ impl Copier {
         }));
     }
 
+    /// Sweeps the shared objects of diskless topics after a pause, again and again. `before` is the result of the last
+    /// round that has ended well, and `failures` counts those since.
+    fn sweep_later(&self, before: Round, failures: u32, ctx: &mut Context<Self>) {
+        let tiering = self.tiering.clone();
+        let sweeping = async move {
+            let pause_ms = tiering.tier().config.load().diskless_sweep_interval_ms();
+            tokio::time::sleep(duration(pause_ms)).await;
+            let swept = tiering.sweep_shared(&before).await;
+            (swept, before)
+        };
+        ctx.spawn(wrap_future::<_, Self>(sweeping).map(move |(swept, before), copier, ctx| {
+            let (last, failures, why) = match swept {
+                Ok(round) => (round, 0, None),
+                Err(why) => (before, failures.saturating_add(1), Some(why)),
+            };
+            let why = why.filter(|_| failures >= SWEEP_FAILURES_MAX);
+            let trouble =
+                why.map(|why| format!("shared objects of diskless topics are not deleted: {why}"));
+            let now = copier.tiering.passed();
+            if let Some(text) = &trouble
+                && copier.may_warn("sweeping", now)
+            {
+                tracing::warn!("{text}");
+            }
+            copier.tiering.tier().set_trouble("sweeping", trouble);
+            copier.sweep_later(last, failures, ctx);
+        }));
+    }
+
     fn may_warn(&mut self, kind: &'static str, now: Millis) -> bool {
         let may = self.warned_at.get(kind).is_none_or(|at| now - at >= WARNING_MS);
         if may {
@@ -374,6 +407,7 @@ impl Actor for Copier {
     fn started(&mut self, ctx: &mut Self::Context) {
         self.tiering.board.clear();
         ctx.run_interval(duration(self.tick_ms()), Self::tick);
+        self.sweep_later(Round::default(), 0, ctx);
     }
 }
 

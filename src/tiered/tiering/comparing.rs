@@ -85,11 +85,15 @@ impl Tiering {
         let first = segments.partition_point(|one| one.base_offset() <= copied).saturating_sub(1);
         let is_copying = settings.log.tier.is_some_and(|tier| tier.is_copying);
         let pairs = segments[first..].windows(2).filter(|_| is_copying);
-        let closed: Vec<_> =
-            pairs.map(|pair| Closed { end: pair[1].base_offset(), size: pair[0].size() }).collect();
+        let closed: Vec<_> = pairs
+            .map(|pair| Closed {
+                end: pair[1].base_offset(),
+                size: settings.log.counted_size(&pair[0]),
+            })
+            .collect();
         let limits = Limits {
             last_stable_offset: view.last_stable_offset(),
-            active_bytes: segments.last().map_or(0, |active| active.size()),
+            active_bytes: segments.last().map_or(0, |active| settings.log.counted_size(active)),
             lag: settings.config.copy_lag(),
         };
         let now = self.tier().clock.now();

@@ -16,6 +16,7 @@ use crate::error::Error;
 use crate::faults;
 use crate::log::epochs::{EpochEntry, Epochs};
 use crate::log::original::Original;
+use crate::log::reference;
 use crate::log::segment::Segment;
 use crate::log::view::PartitionView;
 use crate::metrics::RemoteEvent;
@@ -24,6 +25,9 @@ use crate::remote_log::{Copies, CopyState, SegmentCopy};
 use crate::types::{Millis, Offset, Uuid};
 
 const IN_CLEAR: &str = "the topic is encrypted and the bucket is not";
+
+/// The time that a copy may take longer for each reference, which may need a request.
+const REFERENCE_MS: Millis = 20;
 
 /// The reason why a segment was not copied.
 #[derive(Debug)]
@@ -49,15 +53,14 @@ impl Tiering {
             self.board.change(&replica.id, |progress| progress.copy_failure = None);
             return Ok(false);
         };
-        self.wait_for_quota(segment.size()).await;
+        let bytes = replica.settings().log.counted_size(&segment);
+        self.wait_for_quota(bytes).await;
         let count =
             |event, times| self.tier().metrics.tiering.count(&replica.name.topic, event, times);
         count(RemoteEvent::CopyRequest, 1);
         let copied = self.copy(replica, &compared.view, &segment, end).await;
         match &copied {
-            Ok(is_finished) => {
-                count(RemoteEvent::CopyBytes, if *is_finished { segment.size() } else { 0 })
-            }
+            Ok(is_finished) => count(RemoteEvent::CopyBytes, if *is_finished { bytes } else { 0 }),
             Err(_) => count(RemoteEvent::CopyError, 1),
         }
         if matches!(copied, Err(Failure::Lasting(_))) {
@@ -175,7 +178,10 @@ impl Tiering {
     ) -> Result<(), Failure> {
         self.announce(names.partition(), copy).await.map_err(Failure::Passing)?;
         let failures = self.board.change(&names.partition().1, |progress| progress.failures());
-        let deadline = duration(deadline_ms(original.size, failures.unwrap_or(0)));
+        let stored = original.references.as_ref().and_then(|_| original.file.len().ok());
+        let resolving_ms = (stored.unwrap_or(0) / reference::SIZE as u64) as Millis * REFERENCE_MS;
+        let deadline = duration(deadline_ms(original.size, failures.unwrap_or(0)) + resolving_ms);
+        let feed = original.references.map(|references| self.tier().diskless.feed(references));
         let new = NewCopy {
             key: names.key(copy),
             end_offset: copy.end_offset,
@@ -191,7 +197,7 @@ impl Tiering {
             leader_epoch_checkpoint: original.epochs.into(),
             transactions: (!copy.txn_index_empty).then(|| Bytes::from(original.transactions)),
         };
-        let copied = timeout(deadline, self.tier().storage.copy(new)).await;
+        let copied = timeout(deadline, self.tier().storage.copy_fed(new, feed)).await;
         let copied = copied
             .map_err(|_| Failure::Passing(format!("the upload has not ended in {deadline:?}")))?;
         let note = copied.map_err(|error| Failure::Passing(error.to_string()))?.custom_metadata;

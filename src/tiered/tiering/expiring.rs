@@ -68,7 +68,7 @@ impl Tiering {
             copied: copied.min(view.high_watermark()),
             only_local_bytes: only_local
                 .filter(|one| one.base_offset() >= first)
-                .map(|one| one.size())
+                .map(|one| settings.counted_size(one))
                 .sum(),
             retention: if settings.delete {
                 (settings.retention_ms, settings.retention_bytes)

@@ -11,6 +11,7 @@
 //!    records, and waits until they are read back.
 //! 3. [`actor`] gives the partitions their turns: `comparing` on every replica, `copying` and `expiring` on leaders,
 //!    `deleting` for topics that are gone or not tiered any more.
+//!    It also runs `sweeping`, which deletes the shared objects of diskless topics.
 //! 4. `board` has each leader's progress, for metrics and warnings.
 //!
 //! # The life of a segment
@@ -42,6 +43,7 @@ pub mod reader_actor;
 mod reading;
 mod settings;
 mod snapshot;
+mod sweeping;
 mod writing;
 
 use std::collections::BTreeSet;
@@ -117,6 +119,7 @@ impl Tiering {
         let mut page = metrics.page(now, config.remote_log_reader_threads(), tasks);
         page.extend(self.board.page(now));
         page.families.extend(board::of_node(self.tier()));
+        page.families.extend(self.tier().diskless.families());
         page
     }
 

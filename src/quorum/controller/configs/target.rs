@@ -7,7 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::config::dynamic::{self, Operation, Owner, Settings};
 use crate::config::keys::{self, CLIENT_METRICS, GROUP, TOPIC};
-use crate::config::{Config, NOT_IN_CLEAR, master_key, parse_list};
+use crate::config::{
+    Config, DISKLESS_ENABLE, DISKLESS_IN_CLEAR, NOT_IN_CLEAR, is_true, master_key, parse_list,
+};
 use crate::controller::eligible;
 use crate::controller::names;
 use crate::error::{ApiError, ErrorCode};
@@ -250,17 +252,21 @@ impl<'a> Target<'a> {
             return Ok(());
         }
         let own = |topic: &str, key| self.image.configs.value(ResourceType::TOPIC, topic, key);
-        let tiered = self.image.topics.iter().find(|topic| {
-            let enable = own(&topic.name, "remote.storage.enable").unwrap_or_default();
-            enable.trim().eq_ignore_ascii_case("true")
-                && own(&topic.name, "encryption.key").is_none()
-        });
-        tiered.map_or(Ok(()), |topic| {
-            Err(invalid_config(format!(
-                "{LOG_ENCRYPTION_KEY} would apply to {}. {NOT_IN_CLEAR}",
-                topic.name
-            )))
-        })
+        for (key, why) in
+            [("remote.storage.enable", NOT_IN_CLEAR), (DISKLESS_ENABLE, DISKLESS_IN_CLEAR)]
+        {
+            let found = self.image.topics.iter().find(|topic| {
+                own(&topic.name, key).is_some_and(is_true)
+                    && own(&topic.name, "encryption.key").is_none()
+            });
+            if let Some(topic) = found {
+                let topic = &topic.name;
+                return Err(invalid_config(format!(
+                    "{LOG_ENCRYPTION_KEY} would apply to {topic}. {why}"
+                )));
+            }
+        }
+        Ok(())
     }
 
     /// Brokers below this version cannot report cordoned directories (KIP-1066).

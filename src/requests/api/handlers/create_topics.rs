@@ -12,6 +12,7 @@ use std::collections::BTreeMap;
 
 use crate::api::context::Call;
 use crate::api::forward;
+use crate::api::only_vltava::refuse_diskless;
 use crate::api::permissions;
 use crate::error::ErrorCode;
 use crate::types::METADATA_TOPIC;
@@ -24,8 +25,10 @@ use crate::wire::messages::create_topics::{
 const STRICT_SINCE: i16 = 6;
 
 pub(crate) async fn handle(call: Call, request: CreateTopicsRequest) -> CreateTopicsResponse {
-    let (request, denied) = granted(&call, request);
+    let (mut request, denied) = granted(&call, request);
+    let unfit = refuse_diskless(&call, &mut request).await;
     let mut response = create(&call, request).await;
+    response.topics.extend(unfit);
     for topic in response.topics.iter_mut().filter(|topic| topic.error_code == 0) {
         if !call.may(&permissions::CREATE_TOPICS_CONFIGS, &topic.name) {
             hide_configs(topic);

@@ -12,7 +12,7 @@
 //! follower                     end of the log
 //! ```
 //!
-//! Records below the local log are in remote storage: see `fetch_remote`.
+//! Records below the local log are in remote storage: see `fetch_remote`. For references see `fetch_diskless`.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -23,6 +23,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::fetch_access::{find, refused};
+use super::fetch_diskless::REFERENCES_BYTES_MAX;
 use super::fetch_follower::Follower;
 use super::fetch_nearby;
 use super::fetch_remote::{RemoteReads, Source};
@@ -84,9 +85,9 @@ pub(in crate::api) struct Read {
     pub(super) slices: Vec<RecordsSlice>,
     /// The bytes that count towards `min_bytes`. A partition that has reached its limit counts as full: waiting would
     /// not bring more.
-    counted: usize,
+    pub(super) counted: usize,
     /// Whether there are later segments, so that the next fetch will find more at once.
-    is_behind: bool,
+    pub(super) is_behind: bool,
     /// The leader epoch in which the partition was read.
     leader_epoch: LeaderEpoch,
     /// The view to wait on, and the end that was read up to. Only records beyond that end are new, whatever the limits
@@ -469,7 +470,10 @@ async fn try_read(
         return Ok(Read { traffic, ..Read::without_records(data) });
     }
     let up_to = view.offset(limits.watch());
-    let max_bytes = usize::try_from(wanted.max_bytes).unwrap_or(0).min(left);
+    let mut max_bytes = usize::try_from(wanted.max_bytes).unwrap_or(0).min(left);
+    if limits.follower.is_none() && replica.is_diskless() {
+        max_bytes = max_bytes.min(REFERENCES_BYTES_MAX);
+    }
     let from = wanted.fetch_offset;
     let read = move |view: &PartitionView| view.read(from, max_bytes, min_one, up_to);
     // The first read of a segment verifies it. That takes long, so it does not run on the connection's thread.

@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::fetch_diskless::{self, RESOLVED_BYTES_MAX};
 use super::fetch_read::{Limits, Read, aborted_transaction};
 use crate::api::context::Call;
 use crate::api::fetch_session::Wanted;
@@ -49,9 +50,10 @@ pub(in crate::api) enum Source {
     Damaged(Box<Error>),
 }
 
-/// The remote reads of one request. Costs nothing while it has none.
+/// The remote reads of one request. Costs nothing while it has none. Beside them, the bytes that the present round has
+/// taken from shared objects.
 #[derive(Default)]
-pub(in crate::api) struct RemoteReads(Option<Box<Waiting>>);
+pub(in crate::api) struct RemoteReads(Option<Box<Waiting>>, usize);
 
 struct Waiting {
     reads: BTreeMap<(TopicIdPartition, Offset), Kept>,
@@ -91,6 +93,7 @@ impl Drop for Waiting {
 impl RemoteReads {
     /// Begins a round. Forgets the reads that the last one has not asked for.
     pub(in crate::api) fn begin_round(&mut self) {
+        self.1 = 0;
         if let Some(waiting) = &mut self.0 {
             waiting.reads.retain(|_, kept| kept.part.take().is_some());
             waiting.bytes = 0;
@@ -106,6 +109,11 @@ impl RemoteReads {
         room: (usize, bool),
         mut read: Read,
     ) -> Read {
+        if !read.slices.is_empty() && limits.follower.is_none() && replica.is_diskless() {
+            let left = room.0.min(RESOLVED_BYTES_MAX.saturating_sub(self.1));
+            read = fetch_diskless::resolve(call, (replica, wanted), (left, room.1), read);
+            self.1 += read.bytes();
+        }
         if matches!(read.source, Source::Local) {
             return read;
         }
@@ -248,7 +256,7 @@ fn fill(read: &mut Read, records: &Records, order: &Order, (left, min_one): (usi
 }
 
 /// The partition with an error. The response waits for other records if the error may pass by itself.
-fn failed(read: Read, code: ErrorCode) -> Read {
+pub(super) fn failed(read: Read, code: ErrorCode) -> Read {
     let mut failed = Read::failed(read.data.partition_index, code);
     if matches!(code, ErrorCode::ReplicaNotAvailable | ErrorCode::KafkaStorageError) {
         failed.source = Source::Remote;

@@ -115,7 +115,13 @@ pub(crate) async fn handle(call: Call, request: ListOffsetsRequest) -> ListOffse
 /// Whether the answer may wait for remote storage.
 fn needs_remote(call: &Call, topic_id: Uuid, wanted: &ListOffsetsPartition) -> bool {
     let id = TopicIdPartition { topic_id, partition: wanted.partition_index };
-    wanted.timestamp >= 0 && call.context.partitions.get(&id).is_some_and(|one| one.is_tiered())
+    let is_by_time = wanted.timestamp >= 0;
+    (is_by_time || wanted.timestamp == MAX_TIMESTAMP)
+        && call
+            .context
+            .partitions
+            .get(&id)
+            .is_some_and(|one| one.is_diskless() || is_by_time && one.is_tiered())
 }
 
 /// The end of the wait for remote storage.
@@ -283,10 +289,16 @@ async fn search(
         }
     };
     if timestamp == MAX_TIMESTAMP {
-        let view = view.clone();
-        let searching = crate::blocking::spawn_blocking(move || view.offset_for_max_timestamp());
+        let local = view.clone();
+        let searching = crate::blocking::spawn_blocking(move || local.offset_for_max_timestamp());
         let found = searching.await.map_err(|_| ErrorCode::UnknownServerError)?;
-        return found.map_err(|error| failed(&error));
+        return match found.map_err(|error| failed(&error))? {
+            Some(batch) if replica.is_diskless() => {
+                let diskless = table.diskless().ok_or(ErrorCode::KafkaStorageError)?;
+                Box::pin(diskless.find_record(view, batch, batch.timestamp)).await
+            }
+            found => Ok(found),
+        };
     }
     // Boxed, because it is large, and most requests ask for an end of the log.
     let searching = Box::pin(first_since(table, (replica, view), timestamp, failed));

@@ -48,6 +48,7 @@ pub(super) mod envelope;
 pub(super) mod fetch;
 pub(super) mod fetch_access;
 pub(super) mod fetch_answer;
+pub(super) mod fetch_diskless;
 pub(super) mod fetch_follower;
 pub(super) mod fetch_nearby;
 pub(super) mod fetch_quorum;

@@ -22,6 +22,7 @@
 //! the batch and its records                  CORRUPT_MESSAGE, INVALID_RECORD, INVALID_TIMESTAMP, MESSAGE_TOO_LARGE …
 //! their schema ids, if the topic asks        INVALID_RECORD; REQUEST_TIMED_OUT while the registry cannot be read
 //! the partition takes it now                 REQUEST_TIMED_OUT, NOT_LEADER_OR_FOLLOWER
+//! the store takes it, if it is diskless      KAFKA_STORAGE_ERROR, POLICY_VIOLATION
 //! its producer's state, in the partition     OUT_OF_ORDER_SEQUENCE_NUMBER, INVALID_PRODUCER_EPOCH, INVALID_TXN_STATE …
 //! ```
 //!
@@ -341,7 +342,12 @@ fn try_start(
     if let Some(id) = terms.transactional_id.filter(|_| checked.header.is_transactional()) {
         verify(call, id, &replica, &checked.header, &mut append);
     }
-    replica.append(append).map_err(|code| refused(Some(&replica), code))?;
+    let sent = match replica.is_diskless().then(|| call.context.partitions.diskless()) {
+        None => replica.append(append),
+        Some(Some(diskless)) => diskless.collect(&replica, checked.header, append),
+        Some(None) => Err(ErrorCode::KafkaStorageError),
+    };
+    sent.map_err(|code| refused(Some(&replica), code))?;
     replica.traffic().records_in(bytes, count);
     Ok((replica, answer))
 }

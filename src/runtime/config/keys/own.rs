@@ -24,6 +24,18 @@ pub static OWN: &[Key] = keys! {
         "Whether the console asks for passwords over plain HTTP from other machines.";
     "console.security.protocol": String = "PLAINTEXT", OneOf(&["PLAINTEXT", "SSL"]), Medium, ReadOnly,
         "SSL: the console speaks HTTPS, with the ssl settings of a listener called console.";
+    "diskless.buffer.bytes": Int = "134217728", AtLeast(1), Low, ReadOnly,
+        "How many bytes of diskless topics may wait for their upload. Beyond that, producers must try again.";
+    "diskless.cache.bytes": Long = "268435456", AtLeast(0), Medium, ReadOnly,
+        "How many bytes of shared objects a broker keeps in memory for consumers.";
+    "diskless.linger.ms": Int = "250", Between(1, 10_000), Medium, ReadOnly,
+        "How long a shared object collects batches. Less is quicker, and costs more requests.";
+    "diskless.object.bytes": Int = "8388608", Between(1, 268_435_456), Low, ReadOnly,
+        "Size at which a shared object is written before its time.";
+    "diskless.sweep.interval.ms": Long = "600000", AtLeast(100), Low, ReadOnly,
+        "How often a broker looks for shared objects that no replica needs.";
+    "diskless.upload.timeout.ms": Int = "15000", AtLeast(1), Low, ReadOnly,
+        "How long the upload of a shared object may take, before its producers must try again.";
     "encryption.keys.location": String = "", Any, Medium, ReadOnly,
         "The file with the master keys for encrypted topics: a name, =, and 32 bytes in base64 or hex a line.";
     "group.classic.heartbeat.wait.max.ms": Int = "0", Between(0, 2500), Low, ReadOnly,

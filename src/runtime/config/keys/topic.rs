@@ -39,6 +39,8 @@ pub static TOPIC: &[Key] = keys! {
         "The rule that gives the subject of a value's schema. Not Kafka's.";
     "delete.retention.ms": Long = "86400000", AtLeast(0), Medium, ClusterWide,
         "How long tombstones stay in a compacted topic.";
+    "diskless.enable": Boolean = "false", Any, Internal, ClusterWide,
+        "Whether the records are in object storage alone. Set when the topic is created. Vltava's own.";
     "encryption.key": String = "", Any, Internal, ClusterWide,
         "The name of the master key for new segments. Empty or \"none\": they are not encrypted. If the setting is lost, and not deleted by name, an encrypted topic keeps its key. Vltava's own.";
     "errors.deadletterqueue.group.enable": Boolean = "false", Any, Medium, ClusterWide,

@@ -25,7 +25,7 @@ const SECTIONS: &[(&str, &[&str])] = &[
     ("Traffic, by topic and in all", &["kafka_server_brokertopicmetrics_"]),
     ("Tiered storage", &[
         "kafka_log_remote_", "kafka_server_brokertopicmetrics_buildremote", "kafka_server_brokertopicmetrics_remote",
-        "kafka_server_delayedremote", "kafka_server_remotelog", "vltava_remote_",
+        "kafka_server_delayedremote", "kafka_server_remotelog", "vltava_diskless_", "vltava_remote_",
     ]),
     ("Requests", &["kafka_network_request"]),
     ("Connections", &[

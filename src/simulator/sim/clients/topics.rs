@@ -97,6 +97,12 @@ fn creation(
             *client.random.one(&[("local.retention.bytes", "1"), ("local.retention.ms", "4000")]);
         settings.extend([("remote.storage.enable", "true"), ("segment.ms", "5000"), local]);
     }
+    // The transactions read a diskless topic. In half of the runs they write to one, and one moves between nodes.
+    if client.shared.site.features.tiering
+        && (topic == INPUT || ["pears", OUTPUT].contains(&topic) && client.random.below(2) == 0)
+    {
+        settings.push(("diskless.enable", "true"));
+    }
     let mut request = create(topic, count, &settings);
     let created = &mut request.topics[0];
     created.replication_factor = replicas;

@@ -14,6 +14,7 @@
 //! ```
 //!
 //! 1. [`candidate`] computes the three bounds from the checkpoint of the last round and the settings.
+//!    In a diskless topic, [`Inlining`] then puts the real batches into the segments before the last bound.
 //! 2. [`Work::begin`] reads the dirty part, and adds each key's last offset to the [`OffsetMap`](offset_map). If the
 //!    map is full before the end, the round ends there, and the next one continues: that is correct, only slower.
 //! 3. [`Work::next`] writes group by group: a record of the clean *or* the dirty part stays if the map has no later one
@@ -34,6 +35,7 @@
 
 mod filter;
 mod group;
+mod inlining;
 mod offset_map;
 mod output;
 mod plan;
@@ -41,6 +43,7 @@ mod records;
 mod transactions;
 mod work;
 
+pub use inlining::Inlining;
 pub(super) use output::Output;
 pub use output::Replacement;
 pub use plan::{Candidate, candidate};

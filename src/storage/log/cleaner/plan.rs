@@ -52,8 +52,8 @@ fn between(segments: &[Arc<Segment>], from: Offset, to: Offset) -> &[Arc<Segment
     &segments[first..end]
 }
 
-fn bytes(segments: &[Arc<Segment>]) -> u64 {
-    segments.iter().map(|segment| segment.size()).sum()
+fn bytes(segments: &[Arc<Segment>], settings: &LogSettings) -> u64 {
+    segments.iter().map(|segment| settings.counted_size(segment)).sum()
 }
 
 /// The part that may be compacted of a log whose records below `checkpoint` are compacted: not the active segment, no
@@ -96,9 +96,9 @@ pub fn candidate(
     Ok(Candidate {
         first_dirty,
         first_uncleanable,
-        clean_bytes: bytes(&segments[..clean]),
+        clean_bytes: bytes(&segments[..clean], settings),
         cleanable_bytes: match first_dirty < first_uncleanable {
-            true => bytes(dirty),
+            true => bytes(dirty, settings),
             false => 0,
         },
         overdue_ms: overdue(closed, settings, now)?,

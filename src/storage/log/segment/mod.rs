@@ -9,6 +9,7 @@
 
 mod aborted;
 mod newest;
+mod referred;
 mod writing;
 
 use std::io;
@@ -113,6 +114,8 @@ pub struct Segment {
     first_open: AtomicI64,
     newest: Mutex<Option<Newest>>,
     verified: Verified,
+    /// The sum of its references; none unless it was wanted.
+    referred: Mutex<Option<Box<referred::Referred>>>,
     /// Whether records were written since the last sync.
     unsynced: AtomicBool,
     /// Held while the files are renamed to `.deleted`.
@@ -172,6 +175,7 @@ impl Segment {
             first_open: AtomicI64::new(Offset::MAX),
             newest: Mutex::new(None),
             verified: Verified::cold(0),
+            referred: Mutex::default(),
             unsynced: AtomicBool::new(false),
             renaming: Mutex::default(),
         }
@@ -193,7 +197,11 @@ impl Segment {
     }
 
     pub(in crate::log) fn set_size(&self, size: u64) {
+        let is_cut = size < self.size();
         self.size.store(size, Ordering::Release);
+        if is_cut {
+            *self.referred.lock() = None;
+        }
     }
 
     /// Its sound parts.

@@ -23,6 +23,7 @@ mod cold;
 mod committed;
 mod crash;
 mod damage;
+mod diskless;
 mod encryption;
 mod failures;
 mod indexes;

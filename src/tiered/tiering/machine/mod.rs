@@ -3,6 +3,9 @@
 // The segments that are due to be copied, and since when.
 pub(super) mod backlog;
 
+// The shared objects that replicas of diskless topics need.
+pub(super) mod census;
+
 // The copies that are to be deleted.
 pub(super) mod expiry;
 

@@ -12,6 +12,7 @@ use super::{
 use crate::cli::own::progress::Progress;
 use crate::encryption::{KeyFile, MasterKeys, is_encrypted};
 use crate::log::data_keys::KeyReader;
+use crate::log::reference::{Reference, is_reference};
 use crate::wire::records::{Batch, BatchHeader, ControlType, EndTxnMarker, Record, RecordsError};
 
 /// The bytes of a batch up to its format version; its size is among them.
@@ -173,6 +174,17 @@ impl Dump<'_> {
         file: &Path,
         last_offset: &mut i64,
     ) -> Result<(), Failure> {
+        let reference =
+            Reference::of(batch).map_err(|error| exception("java.io.IOException", error))?;
+        if let Some(Reference { object, position, size, crc, .. }) = reference {
+            *last_offset = batch.header().last_offset();
+            writeln!(
+                self.out,
+                "| object: {} position: {position} size: {size} crc: {crc}",
+                object.path()
+            )?;
+            return Ok(());
+        }
         let payload = batch.payload(UNPACKED_MAX).map_err(failure)?;
         for record in payload.records() {
             let record = record.map_err(failure)?;
@@ -253,6 +265,7 @@ fn describe(batch: &Batch<'_>, position: u64) -> Result<String, Failure> {
         BatchHeader::MAGIC,
         match is_encrypted(header) {
             true => "encrypted",
+            false if is_reference(header) => "reference",
             false => header.codec().map_err(failure)?.name(),
         },
         header.crc,

@@ -8,6 +8,7 @@ use super::batches::{LogFile, batch, failure};
 use super::options::number;
 use super::{Dump, Failure, absolute, base_offset, complain, exception, refused, sibling};
 use crate::encryption::is_encrypted;
+use crate::log::reference::is_reference;
 
 const OFFSET_ENTRY: usize = 8;
 const TIME_ENTRY: usize = 12;
@@ -148,7 +149,7 @@ impl Dump<'_> {
                 return Ok(());
             }
             let mut max_timestamp = -1;
-            if is_encrypted(found.header()) {
+            if is_encrypted(found.header()) || is_reference(found.header()) {
                 max_timestamp = found.header().max_timestamp;
             } else {
                 for record in found.payload(UNPACKED_MAX).map_err(failure)?.records() {

@@ -6,7 +6,7 @@ use super::super::report::{Findings, Level, some};
 use super::super::settings::Settings;
 use crate::cli::own::command::list;
 use crate::config::keys::{self, OWN, listener_key};
-use crate::config::{Config, JAAS_FILE, master_key, refused_by_kafka};
+use crate::config::{Config, DISKLESS_ENABLE, JAAS_FILE, is_true, master_key, refused_by_kafka};
 use crate::metadata::own_settings::{ENCRYPTION_KEY, GROUP_KEYS, TOPIC_KEYS};
 
 /// The way out of encryption.
@@ -149,6 +149,7 @@ pub(super) fn of_cluster(facts: &Facts, known: &Settings, findings: &mut Finding
         findings.obstacle("encryption", format!("topic {}", some(topics)), cause, DECRYPT);
     }
     validated_topics(facts, findings);
+    diskless_topics(facts, findings);
     for key in GROUP_KEYS {
         let groups: Vec<_> = facts
             .groups
@@ -173,6 +174,22 @@ pub(super) fn of_cluster(facts: &Facts, known: &Settings, findings: &mut Finding
         // The node's own value may be harmless where this one is not.
         new.retain(|name, value| known.get(name).is_none_or(|own| own.trim() != value.trim()));
         own_keys(&new, &format!(" of {}", super::cluster::brokers(id)), findings);
+    }
+}
+
+/// Reports the topics whose logs have references.
+fn diskless_topics(facts: &Facts, findings: &mut Findings) {
+    let is_on =
+        |settings: &Settings| settings.get(DISKLESS_ENABLE).is_some_and(|text| is_true(text));
+    let topics: Vec<_> =
+        facts.topics.iter().filter(|(_, settings)| is_on(settings)).map(|(name, _)| name).collect();
+    if !topics.is_empty() {
+        findings.obstacle(
+            "diskless",
+            format!("topic {}", some(topics)),
+            "Kafka cannot read the records of a diskless topic",
+            "copy them into an ordinary topic, and delete this one",
+        );
     }
 }
 

@@ -1,0 +1,126 @@
+//! Whole shared objects in memory, and the downloads that bring them. The oldest entry leaves first. Time is passed in.
+//!
+//! A downloaded object stays for a moment whatever comes after it. Otherwise many readers could push each other's
+//! objects out before any has taken its records.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::Instant;
+
+use crate::archive::Error;
+use crate::log::reference::ObjectId;
+
+/// The most downloads at a time.
+const DOWNLOADS_MAX: usize = 32;
+/// The least time in the cache for a downloaded object.
+const KEPT: Duration = Duration::from_millis(250);
+/// How long readers get the error of a download, before it is tried again.
+const FAILED: Duration = Duration::from_secs(1);
+/// The memory of an entry besides its bytes, roughly.
+const ENTRY_COST: usize = 256;
+
+/// The state of an object for a reader.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Looked {
+    Here(Bytes),
+    /// The caller must download it, and call [`Cache::downloaded`].
+    Download,
+    /// It is on its way, or there is no room for a download now.
+    Later,
+    Failed(Error),
+}
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(super) struct Cache {
+    capacity: usize,
+    /// The memory of the objects that are here or on their way.
+    cost: usize,
+    objects: BTreeMap<ObjectId, Bytes>,
+    /// Oldest first, each with the time from which it may leave.
+    order: VecDeque<(ObjectId, Instant)>,
+    /// The cost of each download.
+    loading: BTreeMap<ObjectId, usize>,
+    failed: BTreeMap<ObjectId, (Error, Instant)>,
+}
+
+impl Cache {
+    pub(super) fn new(capacity: usize) -> Self {
+        Self { capacity, ..Self::default() }
+    }
+
+    pub(super) const fn bytes(&self) -> usize {
+        self.cost
+    }
+
+    /// An object that is here.
+    pub(super) fn peek(&self, object: ObjectId) -> Option<Bytes> {
+        self.objects.get(&object).cloned()
+    }
+
+    /// Looks for an object of `size` bytes.
+    pub(super) fn look(&mut self, object: ObjectId, size: usize, now: Instant) -> Looked {
+        if let Some(bytes) = self.peek(object) {
+            return Looked::Here(bytes);
+        }
+        if let Some((error, _)) = self.failed.get(&object).filter(|(_, until)| now < *until) {
+            return Looked::Failed(error.clone());
+        }
+        let is_free = self.loading.len() < DOWNLOADS_MAX && !self.loading.contains_key(&object);
+        if !is_free || !self.reserve(size + ENTRY_COST, now) {
+            return Looked::Later;
+        }
+        self.loading.insert(object, size + ENTRY_COST);
+        Looked::Download
+    }
+
+    /// Takes the end of a download.
+    pub(super) fn downloaded(
+        &mut self,
+        object: ObjectId,
+        found: Result<Bytes, Error>,
+        now: Instant,
+    ) {
+        self.cost -= self.loading.remove(&object).unwrap_or(0);
+        match found {
+            Ok(bytes) => {
+                self.cost += bytes.len() + ENTRY_COST;
+                self.objects.insert(object, bytes);
+                self.order.push_back((object, now + KEPT));
+            }
+            Err(error) => self.fail(object, error, now),
+        }
+    }
+
+    /// Adds an object that this broker has written, if there is room. No reference to it exists yet.
+    pub(super) fn add_written(&mut self, object: ObjectId, bytes: Bytes, now: Instant) {
+        if self.reserve(bytes.len() + ENTRY_COST, now) {
+            self.objects.insert(object, bytes);
+            self.order.push_back((object, now));
+        }
+    }
+
+    /// Forgets an object, and gives its readers an error for a while.
+    pub(super) fn fail(&mut self, object: ObjectId, error: Error, now: Instant) {
+        if let Some(bytes) = self.objects.remove(&object) {
+            self.cost -= bytes.len() + ENTRY_COST;
+            self.order.retain(|(one, _)| *one != object);
+        }
+        self.failed.retain(|_, (_, until)| now < *until);
+        self.failed.insert(object, (error, now + FAILED));
+    }
+
+    /// Makes room, and takes it. An object that is larger than the cache gets it for itself.
+    fn reserve(&mut self, cost: usize, now: Instant) -> bool {
+        while self.cost > 0 && self.cost + cost > self.capacity {
+            let oldest = self.order.front().copied().filter(|(_, from)| *from <= now);
+            let Some((object, _)) = oldest else { return false };
+            self.order.pop_front();
+            self.cost -= self.objects.remove(&object).map_or(0, |bytes| bytes.len() + ENTRY_COST);
+        }
+        self.cost += cost;
+        true
+    }
+}

@@ -1,0 +1,67 @@
+//! The producers that have lost a batch to a failed upload or a full buffer. Pure.
+//!
+//! A log takes any sequence number from a producer that it does not know. So it would take the second batch after the
+//! first has failed, and then refuse the first for ever. Here the later batches fail too, until the lost one is back.
+
+use std::collections::BTreeMap;
+
+use crate::types::{LeaderEpoch, TopicIdPartition};
+use crate::wire::records::BatchHeader;
+
+/// The most gaps that are remembered. The oldest is forgotten first.
+const GAPS_MAX: usize = 65_536;
+
+/// A partition in a leader epoch. In a later epoch another leader may have taken the lost batch.
+pub(super) type Led = (TopicIdPartition, LeaderEpoch);
+type Key = (Led, i64, i16);
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(super) struct Gaps {
+    /// The first lost sequence number of each producer, and its place in `order`.
+    lost: BTreeMap<Key, (i32, u64)>,
+    order: BTreeMap<u64, Key>,
+}
+
+/// Whether a sequence number comes after another. They wrap around.
+const fn is_after(sequence: i32, other: i32) -> bool {
+    let distance = sequence.wrapping_sub(other) & i32::MAX;
+    distance > 0 && distance < 1 << 30
+}
+
+impl Gaps {
+    /// Takes note that a batch has not reached its log.
+    pub(super) fn lose(&mut self, led: Led, header: &BatchHeader) {
+        if !header.has_producer_id() {
+            return;
+        }
+        let (key, sequence) =
+            ((led, header.producer_id, header.producer_epoch), header.base_sequence);
+        if let Some((first, _)) = self.lost.get_mut(&key) {
+            if is_after(*first, sequence) {
+                *first = sequence;
+            }
+            return;
+        }
+        let place = self.order.last_key_value().map_or(0, |(last, _)| last + 1);
+        self.lost.insert(key, (sequence, place));
+        self.order.insert(place, key);
+        if self.order.len() > GAPS_MAX
+            && let Some((_, oldest)) = self.order.pop_first()
+        {
+            self.lost.remove(&oldest);
+        }
+    }
+
+    /// Whether a batch may go to its log. Once one has, the log knows the producer, and checks the sequence itself.
+    pub(super) fn admit(&mut self, led: Led, header: &BatchHeader) -> bool {
+        let key = (led, header.producer_id, header.producer_epoch);
+        let Some((first, place)) = self.lost.get(&key).copied() else { return true };
+        if is_after(header.base_sequence, first) {
+            return false;
+        }
+        self.lost.remove(&key);
+        self.order.remove(&place);
+        true
+    }
+}

@@ -1,0 +1,179 @@
+//! Diskless topics: the records are in objects that many partitions share, and the logs have references to them
+//! (`log::reference`).
+//!
+//! # In which order to read
+//!
+//! 1. `collector` gathers the batches of all partitions, uploads them, and appends their references. `gaps` keeps a
+//!    producer's later batches out after one has failed.
+//! 2. `resolving` turns references into batches, with the objects in `cache`.
+//! 3. `tiering::sweeping` deletes the objects that no replica needs.
+//!
+//! # What must stay true
+//!
+//! * A reference is appended only after the store has taken its object, and no name is used twice.
+//! * References are appended in the order in which their batches came, whichever upload ends first.
+//! * A batch leaves this module only if it has the checksum that its reference names.
+//! * No record of an encrypted topic, and none for an encrypted bucket, enters a shared object.
+
+mod cache;
+mod collector;
+mod gaps;
+mod resolving;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+pub use resolving::Resolved;
+
+pub use crate::archive::Error as StoreError;
+
+use crate::archive::Archive;
+use crate::config::Config;
+use crate::log::reference::ObjectId;
+use crate::metrics::Family;
+use crate::types::{NodeId, Uuid};
+
+/// The shared objects of a broker.
+pub struct Diskless {
+    storage: Archive,
+    cluster_id: String,
+    node: NodeId,
+    run: Uuid,
+    limits: Limits,
+    collected: Mutex<collector::Collected>,
+    cache: Mutex<cache::Cache>,
+    counts: Counts,
+}
+
+/// The settings that begin with `diskless.`.
+struct Limits {
+    linger: Duration,
+    object_bytes: usize,
+    buffer_bytes: usize,
+    upload: Duration,
+}
+
+#[derive(Default)]
+struct Counts {
+    uploads: AtomicU64,
+    upload_errors: AtomicU64,
+    upload_bytes: AtomicU64,
+    upload_ms: AtomicU64,
+    downloads: AtomicU64,
+    download_errors: AtomicU64,
+    download_bytes: AtomicU64,
+    refused: AtomicU64,
+    deleted: AtomicU64,
+}
+
+fn count(counter: &AtomicU64, more: usize) {
+    counter.fetch_add(more as u64, Ordering::Relaxed);
+}
+
+impl Diskless {
+    /// Begins a run of the broker with this configuration. It sends nothing.
+    pub fn new(storage: Archive, cluster_id: &str, config: &Config) -> Arc<Self> {
+        let bytes = |number: i32| number.unsigned_abs() as usize;
+        let time = |ms: i32| Duration::from_millis(ms.unsigned_abs().into());
+        let cache_bytes = usize::try_from(config.diskless_cache_bytes()).unwrap_or(usize::MAX);
+        Arc::new(Self {
+            storage,
+            cluster_id: cluster_id.to_owned(),
+            node: config.node_id(),
+            run: Uuid::random(),
+            limits: Limits {
+                linger: time(config.diskless_linger_ms()),
+                object_bytes: bytes(config.diskless_object_bytes()),
+                buffer_bytes: bytes(config.diskless_buffer_bytes()),
+                upload: time(config.diskless_upload_timeout_ms()),
+            },
+            collected: Mutex::default(),
+            cache: Mutex::new(cache::Cache::new(cache_bytes)),
+            counts: Counts::default(),
+        })
+    }
+
+    const fn own_object(&self, number: u64) -> ObjectId {
+        ObjectId { node: self.node, run: self.run, number }
+    }
+
+    /// The path of an object among those of all clusters.
+    pub fn path_of(&self, object: ObjectId) -> String {
+        format!("{}/{}", self.cluster_id, object.path())
+    }
+
+    /// Counts objects that were deleted.
+    pub fn count_deleted(&self, objects: usize) {
+        count(&self.counts.deleted, objects);
+    }
+
+    /// Its metrics.
+    pub fn families(&self) -> Vec<Family> {
+        let (counts, buffered) = (&self.counts, self.collected.lock().bytes());
+        let counters = [
+            ("vltava_diskless_uploads_total", "Shared objects that were written.", &counts.uploads),
+            (
+                "vltava_diskless_upload_errors_total",
+                "Shared objects that could not be written.",
+                &counts.upload_errors,
+            ),
+            (
+                "vltava_diskless_upload_bytes_total",
+                "Bytes of the shared objects that were written.",
+                &counts.upload_bytes,
+            ),
+            (
+                "vltava_diskless_downloads_total",
+                "Reads of shared objects from the store.",
+                &counts.downloads,
+            ),
+            (
+                "vltava_diskless_download_errors_total",
+                "Reads of shared objects that failed.",
+                &counts.download_errors,
+            ),
+            (
+                "vltava_diskless_download_bytes_total",
+                "Bytes of shared objects that were read from the store.",
+                &counts.download_bytes,
+            ),
+            (
+                "vltava_diskless_refused_batches_total",
+                "Batches that were refused because the buffer was full.",
+                &counts.refused,
+            ),
+            (
+                "vltava_diskless_deleted_objects_total",
+                "Shared objects that were deleted.",
+                &counts.deleted,
+            ),
+        ];
+        let value = |counter: &AtomicU64| counter.load(Ordering::Relaxed) as f64;
+        let (seconds, cached) = (value(&counts.upload_ms) / 1_000.0, self.cache.lock().bytes());
+        let others = [
+            Family::counter(
+                "vltava_diskless_upload_seconds_total",
+                "Time of the uploads of the shared objects that were written.",
+                seconds,
+            ),
+            Family::gauge(
+                "vltava_diskless_buffer_bytes",
+                "Bytes of batches that wait for their upload.",
+                buffered as f64,
+            ),
+            Family::gauge(
+                "vltava_diskless_cache_bytes",
+                "Bytes of shared objects in the cache.",
+                cached as f64,
+            ),
+        ];
+        let counters =
+            counters.map(|(name, help, counter)| Family::counter(name, help, value(counter)));
+        counters.into_iter().chain(others).collect()
+    }
+}

@@ -1,0 +1,297 @@
+//! Turns the references among stored batches into real batches. Other batches, such as markers, stay as they are.
+//!
+//! Consumers never wait here: they take the batches whose objects are in the cache, and whole objects are downloaded
+//! for their next look. All others read just their bytes, and leave the cache to the consumers.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use tokio::time::Instant;
+
+use super::cache::Looked;
+use super::{Diskless, count};
+use crate::archive::{self, Feed};
+use crate::blocking::spawn_blocking;
+use crate::coordinator::together::together;
+use crate::error::{ApiError, Error, ErrorCode};
+use crate::log::copy::first_since_in;
+use crate::log::lookup::TimedOffset;
+use crate::log::original::References;
+use crate::log::reference::{ObjectId, Reference};
+use crate::log::view::PartitionView;
+use crate::types::{Millis, Offset};
+use crate::wire::records::{Batch, split};
+
+/// So many objects are downloaded ahead of one partition's reader.
+const AHEAD_MAX: usize = 8;
+/// So many ranges are read at once.
+const RANGES_MAX: usize = 16;
+/// So many bytes of a log are read at once.
+const STORED_BYTES_MAX: usize = 256 << 10;
+
+/// The first batches of a read.
+#[derive(Debug, Default)]
+pub struct Resolved {
+    /// The real batches.
+    pub batches: Vec<u8>,
+    /// Whether there are more: they do not fit, or their objects are not here.
+    pub is_cut: bool,
+    /// Whether the object of the next batch is on its way.
+    pub is_loading: bool,
+}
+
+/// A stored batch, and the place of the real one if it is a reference.
+type Stored<'a> = (Batch<'a>, Option<Reference>);
+
+fn parse(stored: &[u8]) -> impl Iterator<Item = Result<Stored<'_>, Error>> {
+    split(stored).map(|batch| {
+        let batch = batch.map_err(|error| Error::Corrupt(error.to_string()))?;
+        Ok((batch, Reference::of(&batch)?))
+    })
+}
+
+fn real_size((batch, reference): &Stored<'_>) -> usize {
+    reference.map_or(batch.bytes().len(), |reference| reference.size as usize)
+}
+
+fn not_the_batch(reference: &Reference) -> archive::Error {
+    let (path, position) = (reference.object.path(), reference.position);
+    archive::Error::Damaged(format!("{path}: the batch at byte {position} is damaged"))
+}
+
+fn unreadable(error: Error) -> archive::Error {
+    archive::Error::Damaged(error.to_string())
+}
+
+/// The bytes from `position` on; none if there are fewer.
+fn from_position(bytes: &[u8], position: u64) -> &[u8] {
+    bytes.get(position as usize..).unwrap_or_default()
+}
+
+impl Diskless {
+    /// The first of the `stored` batches whose objects are in the cache, at most `max_bytes` of them; with `min_one`
+    /// the first one whatever its size. Starts the downloads for the others. An error only if it concerns the first.
+    pub fn resolve_cached(
+        self: &Arc<Self>,
+        stored: &[u8],
+        (max_bytes, min_one): (usize, bool),
+    ) -> Result<Resolved, archive::Error> {
+        let (mut resolved, mut bytes, mut awaited) = (Resolved::default(), 0, Vec::new());
+        for next in parse(stored) {
+            let added = next.map_err(unreadable).and_then(|next| {
+                let is_first = bytes == 0;
+                bytes += real_size(&next);
+                if bytes > max_bytes && !(is_first && min_one) || awaited.len() >= AHEAD_MAX {
+                    return Ok(false);
+                }
+                self.add_cached(next, &mut resolved.batches, &mut awaited).map(|()| true)
+            });
+            match added {
+                Ok(true) => {}
+                Err(error) if resolved.batches.is_empty() && awaited.is_empty() => {
+                    return Err(error);
+                }
+                Ok(false) | Err(_) => {
+                    resolved.is_cut = true;
+                    break;
+                }
+            }
+        }
+        resolved.is_loading = !awaited.is_empty();
+        resolved.is_cut |= resolved.is_loading;
+        Ok(resolved)
+    }
+
+    /// Adds a batch to `out`, unless its object or an earlier one is `awaited`.
+    fn add_cached(
+        self: &Arc<Self>,
+        (batch, reference): Stored<'_>,
+        out: &mut Vec<u8>,
+        awaited: &mut Vec<ObjectId>,
+    ) -> Result<(), archive::Error> {
+        let Some(reference) = reference else {
+            if awaited.is_empty() {
+                out.extend_from_slice(batch.bytes());
+            }
+            return Ok(());
+        };
+        let (object, size) = (reference.object, reference.object_size);
+        if awaited.contains(&object) {
+            return Ok(());
+        }
+        let looked = self.cache.lock().look(object, size as usize, Instant::now());
+        match looked {
+            Looked::Here(_) if !awaited.is_empty() => {}
+            Looked::Here(bytes) => {
+                let found = from_position(&bytes, reference.position.into());
+                if !reference.restore(batch.header(), found, out) {
+                    let error = not_the_batch(&reference);
+                    tracing::error!(%error, "a shared object is damaged");
+                    // Its other batches may be sound, and their readers go on after the pause.
+                    self.cache.lock().fail(object, error.clone(), Instant::now());
+                    return Err(error);
+                }
+            }
+            Looked::Download => {
+                self.storage.spawn(self.clone().download(object, size));
+                awaited.push(object);
+            }
+            Looked::Later => awaited.push(object),
+            Looked::Failed(error) => return Err(error),
+        }
+        Ok(())
+    }
+
+    async fn download(self: Arc<Self>, object: ObjectId, size: u32) {
+        let found = self.read_range(object, 0..u64::from(size)).await;
+        if let Err(error) = &found {
+            tracing::warn!(%error, "a shared object cannot be read");
+        }
+        self.cache.lock().downloaded(object, found, Instant::now());
+    }
+
+    async fn read_range(
+        &self,
+        object: ObjectId,
+        range: Range<u64>,
+    ) -> Result<Bytes, archive::Error> {
+        let found = self.storage.get_shared_range(&self.path_of(object), range).await;
+        count(&self.counts.downloads, 1);
+        match &found {
+            Ok(bytes) => count(&self.counts.download_bytes, bytes.len()),
+            Err(_) => count(&self.counts.download_errors, 1),
+        }
+        found
+    }
+
+    /// The real form of all `batches`. Neighbours in an object need one request together.
+    async fn resolve(&self, batches: &[Stored<'_>]) -> Result<Vec<u8>, archive::Error> {
+        let runs: Vec<&[Stored<'_>]> = batches.chunk_by(are_neighbours).collect();
+        let mut out = Vec::new();
+        for some in runs.chunks(RANGES_MAX) {
+            let mut reads = Vec::with_capacity(some.len());
+            for run in some {
+                reads.push(self.resolve_run(run));
+            }
+            for real in together(reads).await {
+                out.extend_from_slice(&real?);
+            }
+        }
+        Ok(out)
+    }
+
+    /// The same for neighbours, or for one batch that is no reference.
+    async fn resolve_run(&self, run: &[Stored<'_>]) -> Result<Vec<u8>, archive::Error> {
+        let (first, last) = match (run.first(), run.last()) {
+            (Some((_, Some(first))), Some((_, Some(last)))) => (*first, *last),
+            (Some((batch, _)), _) => return Ok(batch.bytes().to_vec()),
+            (None, _) => return Ok(Vec::new()),
+        };
+        let range = first.place().start..last.place().end;
+        let cached = self.cache.lock().peek(first.object);
+        let (bytes, start) = match cached {
+            Some(whole) => (whole, 0),
+            None => (self.read_range(first.object, range.clone()).await?, range.start),
+        };
+        let mut out = Vec::new();
+        for (batch, reference) in run {
+            let Some(reference) = reference else { continue };
+            let found = from_position(&bytes, reference.place().start - start);
+            if !reference.restore(batch.header(), found, &mut out) {
+                return Err(not_the_batch(reference));
+            }
+        }
+        Ok(out)
+    }
+
+    /// The real batches of the local log from the one with `from` on, below `up_to`: at least one, otherwise at most
+    /// `max_bytes`. Waits for the store.
+    pub async fn read_real(
+        &self,
+        view: &Arc<PartitionView>,
+        (from, up_to): (Offset, Offset),
+        max_bytes: usize,
+    ) -> Result<Bytes, Error> {
+        let view = view.clone();
+        let reading = spawn_blocking(move || -> Result<Vec<u8>, Error> {
+            Ok(view.read(from, max_bytes.min(STORED_BYTES_MAX), true, up_to)?.to_vec()?)
+        });
+        let stored = reading.await.map_err(|_| Error::from(ErrorCode::UnknownServerError))??;
+        let (mut batches, mut bytes) = (Vec::new(), 0);
+        for next in parse(&stored) {
+            let next = next?;
+            bytes += real_size(&next);
+            if bytes > max_bytes && !batches.is_empty() {
+                break;
+            }
+            batches.push(next);
+        }
+        match self.resolve(&batches).await {
+            Ok(real) => Ok(real.into()),
+            Err(error) => {
+                Err(ApiError::new(ErrorCode::KafkaStorageError, error.to_string()).into())
+            }
+        }
+    }
+
+    /// The first record that is not older than `timestamp`, from the batch on that a search of the log has `found` by
+    /// its header.
+    pub async fn find_record(
+        &self,
+        view: &Arc<PartitionView>,
+        found: TimedOffset,
+        timestamp: Millis,
+    ) -> Result<Option<TimedOffset>, ErrorCode> {
+        let failed = |error: Error| {
+            tracing::warn!(partition = %view.topic_partition(), %error, "a search by time has failed");
+            ErrorCode::KafkaStorageError
+        };
+        // More than one batch is read only if the log starts behind the wanted records of the first.
+        let (mut from, end) = (found.offset.max(view.log_start_offset()), view.log_end_offset());
+        let mut max_bytes = 1;
+        while from < end {
+            let real = self.read_real(view, (from, end), max_bytes).await.map_err(failed)?;
+            let behind = split(&real).flatten().last().map(|last| last.header().next_offset());
+            let Some(behind) = behind else { break };
+            let search = spawn_blocking(move || first_since_in(&real, timestamp, from));
+            let searched = search.await.map_err(|_| ErrorCode::UnknownServerError)?;
+            if let Some(record) = searched.map_err(failed)? {
+                return Ok(Some(record));
+            }
+            (from, max_bytes) = (behind, 1 << 20);
+        }
+        Ok(None)
+    }
+
+    /// The real bytes of a closed segment, for its copy in remote storage.
+    pub fn feed(self: &Arc<Self>, references: References) -> Feed {
+        let (diskless, references) = (self.clone(), Arc::new(references));
+        Arc::new(move |range| Box::pin(diskless.clone().real_range(references.clone(), range)))
+    }
+
+    async fn real_range(
+        self: Arc<Self>,
+        references: Arc<References>,
+        range: Range<u64>,
+    ) -> Result<Vec<u8>, archive::Error> {
+        let len = (range.end - range.start) as usize;
+        let read = spawn_blocking(move || references.around(range)).await;
+        let read = read.map_err(|error| archive::Error::Unavailable(error.to_string()))?;
+        let (stored, skipped) = read.map_err(unreadable)?;
+        let mut batches = Vec::new();
+        for next in parse(&stored) {
+            batches.push(next.map_err(unreadable)?);
+        }
+        let real = self.resolve(&batches).await?;
+        let wanted = real.get(skipped..skipped + len).map(<[u8]>::to_vec);
+        wanted.ok_or_else(|| archive::Error::Damaged("the segment has changed".to_owned()))
+    }
+}
+
+/// Whether the second batch follows the first in one object.
+fn are_neighbours(one: &Stored<'_>, next: &Stored<'_>) -> bool {
+    one.1.zip(next.1).is_some_and(|(one, next)| {
+        one.object == next.object && one.place().end == next.place().start
+    })
+}

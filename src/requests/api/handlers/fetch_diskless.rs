@@ -1,0 +1,69 @@
+//! The partitions of a fetch whose logs have references: a consumer gets the real batches, and a follower does not come
+//! here.
+//!
+//! A round never waits for the store. It takes the batches whose objects are in the cache, and a partition whose first
+//! object is still on its way is looked at again a moment later. The real bytes count for all limits.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::fetch_read::Read;
+use super::fetch_remote::{Source, failed};
+use crate::api::context::Call;
+use crate::api::fetch_session::Wanted;
+use crate::diskless::{Resolved, StoreError};
+use crate::error::ErrorCode;
+use crate::log::view::RecordsSlice;
+use crate::partition::replica::Replica;
+
+/// One response has at most so many bytes from shared objects: they wait in memory for the client.
+pub(super) const RESOLVED_BYTES_MAX: usize = 16 << 20;
+/// The most that is read of a partition's references for a consumer, in bytes.
+pub(super) const REFERENCES_BYTES_MAX: usize = 256 << 10;
+/// The pause before the next look at a download.
+const PAUSE: Duration = Duration::from_millis(5);
+
+/// Puts the real batches in the place of the references in `read`. `room` is the rest of the response, and whether a
+/// larger first batch is sent all the same.
+pub(super) fn resolve(
+    call: &Call,
+    (replica, wanted): (&Arc<Replica>, &Wanted),
+    (left, min_one): (usize, bool),
+    mut read: Read,
+) -> Read {
+    let (slices, mut stored) = (std::mem::take(&mut read.slices), Vec::new());
+    let is_read = slices.iter().all(|slice| slice.read_into(&mut stored).is_ok());
+    let Some(diskless) = call.context.partitions.diskless().filter(|_| is_read) else {
+        return failed(read, ErrorCode::KafkaStorageError);
+    };
+    let limit = usize::try_from(wanted.max_bytes).unwrap_or(0);
+    match diskless.resolve_cached(&stored, (limit.min(left), min_one)) {
+        Ok(Resolved { batches, is_loading, .. }) if batches.is_empty() => {
+            // New records of this partition are no reason for another round.
+            (read.view, read.is_behind) = (None, false);
+            read.counted = if is_loading { 0 } else { limit };
+            read.withheld = is_loading.then(|| Instant::now() + PAUSE);
+            read
+        }
+        Ok(Resolved { batches, is_cut, .. }) => {
+            let is_full = is_cut || read.counted > stored.len();
+            read.counted = if is_full { batches.len().max(limit) } else { batches.len() };
+            read.slices = vec![RecordsSlice::in_memory(batches.into())];
+            read
+        }
+        // The copy in remote storage is as good. After a crash a log may again have a segment whose objects are gone.
+        Err(_) if is_copied(replica, wanted) => {
+            (read.source, read.counted, read.is_behind) = (Source::Remote, 0, false);
+            read
+        }
+        Err(StoreError::Damaged(_)) => failed(read, ErrorCode::CorruptMessage),
+        Err(_) => failed(read, ErrorCode::KafkaStorageError),
+    }
+}
+
+fn is_copied(replica: &Replica, wanted: &Wanted) -> bool {
+    let highest = replica.open_view().and_then(|view| view.highest_remote_offset());
+    highest.is_some_and(|highest| wanted.fetch_offset <= highest)
+}
