@@ -89,9 +89,9 @@ impl Collected {
     }
 
     fn hand_over(&mut self, Waiting { replica, header, mut append }: Waiting, is_stored: bool) {
-        let led = (replica.id, replica.leader_epoch());
-        if !is_stored || !self.gaps.admit(led, &header) {
-            self.gaps.lose(led, &header);
+        let (led, now) = ((replica.id, replica.leader_epoch()), Instant::now());
+        if !is_stored || !self.gaps.admit(led, &header, now) {
+            self.gaps.lose(led, &header, now);
             // An error means that the caller is gone.
             drop(append.reply.send(Err(ErrorCode::KafkaStorageError.into())));
             return;
@@ -101,7 +101,7 @@ impl Collected {
         match replica.append(append) {
             Ok(()) => self.landing.push((self.next_out, landed)),
             // The closed channel makes the producer try again.
-            Err(_) => self.gaps.lose(led, &header),
+            Err(_) => self.gaps.lose(led, &header, now),
         }
     }
 }
@@ -125,7 +125,7 @@ impl Diskless {
         let cost = append.records.len() + BATCH_COST;
         let mut state = self.collected.lock();
         if state.cost > 0 && state.cost + cost > self.limits.buffer_bytes {
-            state.gaps.lose((replica.id, replica.leader_epoch()), &header);
+            state.gaps.lose((replica.id, replica.leader_epoch()), &header, Instant::now());
             count(&self.counts.refused, 1);
             return Err(ErrorCode::RequestTimedOut);
         }

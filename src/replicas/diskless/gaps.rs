@@ -1,15 +1,20 @@
-//! The producers that have lost a batch to a failed upload or a full buffer. Pure.
+//! The producers that have lost a batch to a failed upload or a full buffer. Time is passed in.
 //!
 //! A log takes any sequence number from a producer that it does not know. So it would take the second batch after the
 //! first has failed, and then refuse the first for ever. Here the later batches fail too, until the lost one is back.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use crate::types::{LeaderEpoch, TopicIdPartition};
 use crate::wire::records::BatchHeader;
 
 /// The most gaps that are remembered. The oldest is forgotten first.
 const GAPS_MAX: usize = 65_536;
+/// How long a gap lasts. The lost batch may be a late repetition, which its producer never sends again.
+const GAP_MAX: Duration = Duration::from_secs(30);
 
 /// A partition in a leader epoch. In a later epoch another leader may have taken the lost batch.
 pub(super) type Led = (TopicIdPartition, LeaderEpoch);
@@ -18,8 +23,8 @@ type Key = (Led, i64, i16);
 /// See the module.
 #[derive(Debug, Default)]
 pub(super) struct Gaps {
-    /// The first lost sequence number of each producer, and its place in `order`.
-    lost: BTreeMap<Key, (i32, u64)>,
+    /// The first lost sequence number of each producer, when it was last lost, and its place in `order`.
+    lost: BTreeMap<Key, (i32, Instant, u64)>,
     order: BTreeMap<u64, Key>,
 }
 
@@ -31,20 +36,20 @@ const fn is_after(sequence: i32, other: i32) -> bool {
 
 impl Gaps {
     /// Takes note that a batch has not reached its log.
-    pub(super) fn lose(&mut self, led: Led, header: &BatchHeader) {
+    pub(super) fn lose(&mut self, led: Led, header: &BatchHeader, now: Instant) {
         if !header.has_producer_id() {
             return;
         }
         let (key, sequence) =
             ((led, header.producer_id, header.producer_epoch), header.base_sequence);
-        if let Some((first, _)) = self.lost.get_mut(&key) {
-            if is_after(*first, sequence) {
-                *first = sequence;
+        if let Some((first, since, _)) = self.lost.get_mut(&key) {
+            if !is_after(sequence, *first) || now >= *since + GAP_MAX {
+                (*first, *since) = (sequence, now);
             }
             return;
         }
         let place = self.order.last_key_value().map_or(0, |(last, _)| last + 1);
-        self.lost.insert(key, (sequence, place));
+        self.lost.insert(key, (sequence, now, place));
         self.order.insert(place, key);
         if self.order.len() > GAPS_MAX
             && let Some((_, oldest)) = self.order.pop_first()
@@ -54,10 +59,10 @@ impl Gaps {
     }
 
     /// Whether a batch may go to its log. Once one has, the log knows the producer, and checks the sequence itself.
-    pub(super) fn admit(&mut self, led: Led, header: &BatchHeader) -> bool {
+    pub(super) fn admit(&mut self, led: Led, header: &BatchHeader, now: Instant) -> bool {
         let key = (led, header.producer_id, header.producer_epoch);
-        let Some((first, place)) = self.lost.get(&key).copied() else { return true };
-        if is_after(header.base_sequence, first) {
+        let Some((first, since, place)) = self.lost.get(&key).copied() else { return true };
+        if is_after(header.base_sequence, first) && now < since + GAP_MAX {
             return false;
         }
         self.lost.remove(&key);

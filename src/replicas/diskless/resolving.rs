@@ -128,8 +128,9 @@ impl Diskless {
                 if !reference.restore(batch.header(), found, out) {
                     let error = not_the_batch(&reference);
                     tracing::error!(%error, "a shared object is damaged");
-                    // Its other batches may be sound, and their readers go on after the pause.
-                    self.cache.lock().fail(object, error.clone(), Instant::now());
+                    // It is read again after a pause. Its other batches may be sound: their readers only wait.
+                    let pause = archive::Error::Unavailable(error.to_string());
+                    self.cache.lock().fail(object, pause, Instant::now());
                     return Err(error);
                 }
             }

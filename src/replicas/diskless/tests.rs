@@ -106,13 +106,15 @@ fn a_failed_upload_leaves_no_gap_in_a_sequence() {
 }
 
 #[test]
-fn a_gap_begins_at_the_first_lost_batch_and_ends_with_the_epoch() {
-    let (mut gaps, id) = (Gaps::default(), replica().id);
-    gaps.lose((id, 0), &batch(1).0);
-    gaps.lose((id, 0), &batch(i32::MAX).0);
-    assert!(!gaps.admit((id, 0), &batch(0).0));
-    assert!(gaps.admit((id, 1), &batch(0).0));
-    assert!(gaps.admit((id, 0), &batch(i32::MAX).0) && gaps.admit((id, 0), &batch(0).0));
+fn a_gap_begins_at_the_first_lost_batch_and_does_not_last_for_ever() {
+    let (mut gaps, id, now) = (Gaps::default(), replica().id, Instant::now());
+    gaps.lose((id, 0), &batch(1).0, now);
+    gaps.lose((id, 0), &batch(i32::MAX).0, now);
+    assert!(!gaps.admit((id, 0), &batch(0).0, now));
+    assert!(gaps.admit((id, 1), &batch(0).0, now));
+    assert!(gaps.admit((id, 0), &batch(i32::MAX).0, now) && gaps.admit((id, 0), &batch(0).0, now));
+    gaps.lose((id, 0), &batch(1).0, now);
+    assert!(gaps.admit((id, 0), &batch(5).0, now + Duration::from_secs(60)));
 }
 
 #[test]

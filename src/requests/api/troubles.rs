@@ -32,7 +32,7 @@ fn of_tiered_storage(context: &Context) -> Vec<String> {
         return tier.troubles();
     }
     let replicas = context.partitions.all();
-    let tiered = replicas.iter().filter(|replica| replica.is_tiered());
+    let tiered = replicas.iter().filter(|replica| replica.is_tiered() || replica.is_diskless());
     let topics: BTreeSet<_> = tiered.map(|replica| replica.name.topic.as_str()).collect();
     let named: Vec<_> = topics.iter().copied().take(NAMED_MAX).collect();
     let more = if topics.len() > NAMED_MAX { ", …" } else { "" };

@@ -44,7 +44,11 @@ impl Tiering {
             let path = self.report_path(self.node.node_id);
             storage.put_shared(&path, own.encode().into()).await.map_err(text)?;
         }
-        let folders = self.shared_folders().await.map_err(text)?;
+        let folders = match self.shared_folders().await {
+            // Tiered storage alone needs no permission to list objects.
+            Err(_) if assigned(&self.node.image.load()).is_empty() => Vec::new(),
+            listed => listed.map_err(text)?,
+        };
         if folders.is_empty() {
             return Ok(Round::default());
         }

@@ -54,7 +54,7 @@ impl Inlining {
         (self.rest.0 < self.rest.1).then_some(self.rest)
     }
 
-    /// Takes the next real batches, which are checked. None says that the segment has no more.
+    /// Takes the next real batches, which are checked. Empty bytes say that the segment has no more.
     pub fn push(&mut self, batches: &[u8]) -> Result<(), Error> {
         if batches.is_empty() {
             self.rest.0 = self.rest.1;
