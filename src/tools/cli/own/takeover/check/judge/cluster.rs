@@ -105,7 +105,7 @@ fn confluent_tiers(facts: &Facts, findings: &mut Findings) {
     }
 }
 
-/// Refuses a store, and settings of its metadata, with which the broker does not start, whether or not a topic is tiered.
+/// Refuses settings of a store or of its metadata that keep a broker from starting, even if no topic is tiered.
 fn remote_storage(config: &Config, findings: &mut Findings) {
     if !config.is_broker() || !config.remote_log_storage_system_enable() {
         return;
