@@ -15,3 +15,6 @@ pub mod security;
 
 // Client quotas: rates, limits, and the delay of a client that exceeds one.
 pub mod quota;
+
+// Plans which replicas move between brokers, for the tools and the healer.
+pub mod planner;

@@ -3,7 +3,7 @@
 // The futures of the consumer are nested deeply.
 #![recursion_limit = "256"]
 
-use vltava_cluster::{metadata, quota, security};
+use vltava_cluster::{metadata, planner, quota, security};
 use vltava_formats::{catalog, schema};
 use vltava_network::{client, http, sasl, tls, transport};
 use vltava_objects::{archive, object_store};

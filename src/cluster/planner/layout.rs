@@ -5,54 +5,59 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::types::{NodeId, TopicPartition};
 
 /// The replicas of partitions, the preferred leader first.
-pub(crate) type Assignment = BTreeMap<TopicPartition, Vec<NodeId>>;
+pub type Assignment = BTreeMap<TopicPartition, Vec<NodeId>>;
 
 /// A registered broker.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Broker {
+pub struct Broker {
     /// The host and the port for clients.
-    pub(crate) host: String,
-    pub(crate) rack: Option<String>,
+    pub host: String,
+    /// Its `broker.rack`.
+    pub rack: Option<String>,
     /// False for a fenced one.
-    pub(crate) serves: bool,
+    pub serves: bool,
 }
 
 /// A partition.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Partition {
+pub struct Partition {
     /// The preferred leader first.
-    pub(crate) replicas: Vec<NodeId>,
-    pub(crate) in_sync: Vec<NodeId>,
+    pub replicas: Vec<NodeId>,
+    /// The replicas in sync.
+    pub in_sync: Vec<NodeId>,
     /// The replicas whose broker or log directory is down.
-    pub(crate) offline: Vec<NodeId>,
-    pub(crate) leader: Option<NodeId>,
+    pub offline: Vec<NodeId>,
+    /// The leader, if there is one.
+    pub leader: Option<NodeId>,
     /// The number of the latest election.
-    pub(crate) epoch: i32,
+    pub epoch: i32,
     /// The replicas that must be in sync for writes with acks=all.
-    pub(crate) min_in_sync: usize,
+    pub min_in_sync: usize,
     /// The size of one replica; 0 if nobody has asked for it.
-    pub(crate) bytes: u64,
+    pub bytes: u64,
 }
 
 /// See the module.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Layout {
-    pub(crate) brokers: BTreeMap<NodeId, Broker>,
-    pub(crate) partitions: BTreeMap<TopicPartition, Partition>,
+pub struct Layout {
+    /// The registered brokers.
+    pub brokers: BTreeMap<NodeId, Broker>,
+    /// All partitions.
+    pub partitions: BTreeMap<TopicPartition, Partition>,
     /// The brokers that take no new replicas (KIP-1066).
-    pub(crate) cordoned: BTreeSet<NodeId>,
+    pub cordoned: BTreeSet<NodeId>,
     /// The controllers that vote, and whether each follows the active one.
-    pub(crate) voters: BTreeMap<NodeId, bool>,
+    pub voters: BTreeMap<NodeId, bool>,
 }
 
 impl Layout {
     /// Whether a broker is registered and not fenced.
-    pub(crate) fn serves(&self, id: NodeId) -> bool {
+    pub fn serves(&self, id: NodeId) -> bool {
         self.brokers.get(&id).is_some_and(|broker| broker.serves)
     }
 
     /// The same cluster once `nodes` serve again and their replicas are in sync.
-    pub(crate) fn with_recovered(mut self, nodes: &BTreeSet<NodeId>) -> Self {
+    pub fn with_recovered(mut self, nodes: &BTreeSet<NodeId>) -> Self {
         for id in nodes {
             self.voters.entry(*id).and_modify(|follows| *follows = true);
             self.brokers.entry(*id).or_default().serves = true;
@@ -68,17 +73,17 @@ impl Layout {
     }
 
     /// The partitions with a replica on a broker.
-    pub(crate) fn hosted(&self, id: NodeId) -> impl Iterator<Item = (&TopicPartition, &Partition)> {
+    pub fn hosted(&self, id: NodeId) -> impl Iterator<Item = (&TopicPartition, &Partition)> {
         self.partitions.iter().filter(move |(_, partition)| partition.replicas.contains(&id))
     }
 
     /// The number of partitions that a broker leads.
-    pub(crate) fn led(&self, id: NodeId) -> usize {
+    pub fn led(&self, id: NodeId) -> usize {
         self.partitions.values().filter(|partition| partition.leader == Some(id)).count()
     }
 
     /// The replicas of a partition that could lead it without `id`.
-    pub(crate) fn others_in_sync(
+    pub fn others_in_sync(
         &self,
         partition: &Partition,
         id: NodeId,
@@ -88,7 +93,7 @@ impl Layout {
     }
 
     /// The number of partitions that each serving broker prefers to lead.
-    pub(crate) fn preferred(&self) -> BTreeMap<NodeId, usize> {
+    pub fn preferred(&self) -> BTreeMap<NodeId, usize> {
         let serving = self.brokers.iter().filter(|(_, broker)| broker.serves);
         let mut counts: BTreeMap<_, _> = serving.map(|(id, _)| (*id, 0)).collect();
         for first in self.partitions.values().filter_map(|partition| partition.replicas.first()) {
@@ -100,10 +105,9 @@ impl Layout {
     }
 }
 
-#[cfg(test)]
 impl Layout {
-    /// Brokers with the ids from 1 on, all in sync, and partitions of 1 GB with these replicas.
-    pub(crate) fn of(racks: &[&str], replicas: &[&[NodeId]]) -> Self {
+    /// For tests: brokers with the ids from 1 on, all in sync, and partitions of 1 GB with these replicas.
+    pub fn of(racks: &[&str], replicas: &[&[NodeId]]) -> Self {
         let broker = |(id, rack): (NodeId, &&str)| {
             let rack = (!rack.is_empty()).then(|| (*rack).to_owned());
             (id, Broker { host: format!("node{id}"), rack, serves: true })

@@ -9,39 +9,42 @@
 //! If brokers come or go, only the steps for these are taken, and no other partition changes. No replica moves to a
 //! broker that does not serve, and no step but the first puts a partition into fewer racks. A partition without a
 //! leader stays as it is: nobody can copy its records, and its move would never end.
+//!
+//! The tools `rebalance` and `drain` take whole plans. The healer takes a few moves at a time from the same `board`.
 
-mod board;
+pub(crate) mod board;
+pub mod layout;
 mod leaders;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeSet;
 
-use super::layout::{Assignment, Layout};
 use crate::types::{NodeId, TopicPartition};
 use board::Board;
+use layout::{Assignment, Layout};
 
 /// The brokers that come and go. Without any, the whole cluster is evened out.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Wish {
+pub struct Wish {
     /// The brokers that get a share.
-    pub(crate) onto: BTreeSet<NodeId>,
+    pub onto: BTreeSet<NodeId>,
     /// The brokers that are emptied. They may be lost already.
-    pub(crate) off: BTreeSet<NodeId>,
+    pub off: BTreeSet<NodeId>,
 }
 
 /// See the module.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Plan {
+pub struct Plan {
     /// The replicas of the partitions that change.
-    pub(crate) targets: Assignment,
+    pub targets: Assignment,
     /// Partitions that keep a replica on a broker that is to be emptied: no other broker can take it, or the partition
     /// has no leader.
-    pub(crate) stuck: BTreeSet<TopicPartition>,
+    pub stuck: BTreeSet<TopicPartition>,
 }
 
 /// The plan for a layout.
-pub(crate) fn plan(layout: &Layout, wish: &Wish) -> Plan {
+pub fn plan(layout: &Layout, wish: &Wish) -> Plan {
     let mut led = layout.clone();
     led.partitions.retain(|_, partition| partition.leader.is_some());
     let mut plan = plan_led(&led, wish);

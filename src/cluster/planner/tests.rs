@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Plan, Wish, plan};
-use crate::cli::own::brokers::layout::{Broker, Layout, Partition};
+use super::layout::{Broker, Layout, Partition};
 use crate::random::Random;
 use crate::types::{NodeId, TopicPartition};
 

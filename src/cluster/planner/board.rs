@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::cli::own::brokers::layout::Layout;
+use super::layout::Layout;
 use crate::types::{NodeId, TopicPartition};
 
 /// Smaller differences of bytes between two brokers are not worth a move.
@@ -17,6 +17,8 @@ pub(super) struct Placed<'a> {
     pub(super) name: &'a TopicPartition,
     pub(super) replicas: Vec<NodeId>,
     bytes: u64,
+    /// The number of its topic.
+    topic: usize,
 }
 
 /// The replicas of one broker.
@@ -25,35 +27,38 @@ struct Load {
     /// The indices of their partitions.
     held: BTreeSet<usize>,
     bytes: u64,
+    /// The number of replicas, by the number of their topic.
+    of_topic: BTreeMap<usize, usize>,
 }
 
 /// See the module.
 #[derive(Debug)]
-pub(super) struct Board<'a> {
+pub(crate) struct Board<'a> {
     partitions: Vec<Placed<'a>>,
     /// The brokers that replicas may move to.
     open: BTreeSet<NodeId>,
     racks: BTreeMap<NodeId, &'a str>,
     loads: BTreeMap<NodeId, Load>,
-    /// The number of replicas of each topic on each broker.
-    of_topic: BTreeMap<(&'a str, NodeId), usize>,
 }
 
 impl<'a> Board<'a> {
-    pub(super) fn new(layout: &'a Layout, open: BTreeSet<NodeId>) -> Self {
+    pub(crate) fn new(layout: &'a Layout, open: BTreeSet<NodeId>) -> Self {
         let racks = layout.brokers.iter();
         let racks = racks.filter_map(|(id, broker)| Some((*id, broker.rack.as_deref()?)));
-        let placed = layout.partitions.iter().map(|(name, partition)| Placed {
-            name,
-            replicas: partition.replicas.clone(),
-            bytes: partition.bytes,
-        });
+        // The partitions of a topic follow each other.
+        let (mut topic, mut latest) = (0, "");
+        let mut placed = Vec::with_capacity(layout.partitions.len());
+        for (name, partition) in &layout.partitions {
+            topic += usize::from(name.topic != latest);
+            latest = &name.topic;
+            let (replicas, bytes) = (partition.replicas.clone(), partition.bytes);
+            placed.push(Placed { name, replicas, bytes, topic });
+        }
         let mut board = Self {
-            partitions: placed.collect(),
+            partitions: placed,
             loads: open.iter().map(|id| (*id, Load::default())).collect(),
             open,
             racks: racks.collect(),
-            of_topic: BTreeMap::new(),
         };
         for index in 0..board.partitions.len() {
             for id in board.partitions[index].replicas.clone() {
@@ -68,23 +73,23 @@ impl<'a> Board<'a> {
     }
 
     fn hold(&mut self, index: usize, id: NodeId) {
-        let Placed { name, bytes, .. } = self.partitions[index];
+        let Placed { bytes, topic, .. } = self.partitions[index];
         let load = self.loads.entry(id).or_default();
         load.held.insert(index);
         load.bytes += bytes;
-        *self.of_topic.entry((name.topic.as_str(), id)).or_default() += 1;
+        *load.of_topic.entry(topic).or_default() += 1;
     }
 
     fn release(&mut self, index: usize, id: NodeId) {
-        let Placed { name, bytes, .. } = self.partitions[index];
+        let Placed { bytes, topic, .. } = self.partitions[index];
         let load = self.loads.entry(id).or_default();
         load.held.remove(&index);
         load.bytes -= bytes;
-        *self.of_topic.entry((name.topic.as_str(), id)).or_default() -= 1;
+        *load.of_topic.entry(topic).or_default() -= 1;
     }
 
     /// Moves the replica of a partition. The new one has the place of the old one in the order.
-    fn replace(&mut self, index: usize, from: NodeId, to: NodeId) {
+    pub(crate) fn replace(&mut self, index: usize, from: NodeId, to: NodeId) {
         for id in &mut self.partitions[index].replicas {
             if *id == from {
                 *id = to;
@@ -94,7 +99,12 @@ impl<'a> Board<'a> {
         self.hold(index, to);
     }
 
-    fn held(&self, id: NodeId) -> usize {
+    /// The indices of a broker's partitions, which count the partitions of the layout.
+    pub(crate) fn indices(&self, id: NodeId) -> Vec<usize> {
+        self.loads.get(&id).map(|load| load.held.iter().copied().collect()).unwrap_or_default()
+    }
+
+    pub(crate) fn held(&self, id: NodeId) -> usize {
         self.loads.get(&id).map_or(0, |load| load.held.len())
     }
 
@@ -104,9 +114,16 @@ impl<'a> Board<'a> {
 
     /// The number of racks of a partition once its replica has moved.
     fn racks_after(&self, index: usize, from: NodeId, to: NodeId) -> usize {
-        let replicas = self.partitions[index].replicas.iter();
-        let racks = replicas.map(|id| self.racks.get(if *id == from { &to } else { id }));
-        racks.collect::<BTreeSet<_>>().len()
+        let replicas = &self.partitions[index].replicas;
+        if self.racks.is_empty() {
+            return replicas.len().min(1);
+        }
+        let rack = |id: &NodeId| self.racks.get(if *id == from { &to } else { id });
+        let is_first = |(at, id): &(usize, &NodeId)| {
+            let own = rack(id);
+            replicas[..*at].iter().all(|earlier| rack(earlier) != own)
+        };
+        replicas.iter().enumerate().filter(is_first).count()
     }
 
     fn racks(&self, index: usize) -> usize {
@@ -117,7 +134,7 @@ impl<'a> Board<'a> {
         self.partitions[index].replicas.contains(&id)
     }
 
-    fn may_move(&self, index: usize, from: NodeId, to: NodeId) -> bool {
+    pub(crate) fn may_move(&self, index: usize, from: NodeId, to: NodeId) -> bool {
         !self.has(index, to) && self.racks_after(index, from, to) >= self.racks(index)
     }
 
@@ -130,12 +147,7 @@ impl<'a> Board<'a> {
         leaving.sort_by_key(|(index, id)| (Reverse(self.partitions[*index].bytes), *index, *id));
         let mut stuck = BTreeSet::new();
         for (index, from) in leaving {
-            let others = self.open.iter().copied().filter(|to| !self.has(index, *to));
-            let next = others.min_by_key(|to| {
-                let racks = Reverse(self.racks_after(index, from, *to));
-                (racks, self.held(*to), self.bytes(*to), *to)
-            });
-            match next {
+            match self.destination(index, from, |_| true) {
                 Some(to) => self.replace(index, from, to),
                 None => {
                     stuck.insert(index);
@@ -143,6 +155,21 @@ impl<'a> Board<'a> {
             }
         }
         stuck
+    }
+
+    /// The best broker for a replica that must leave `from`, among those that `admits`: it gives the most racks, and
+    /// has the fewest replicas.
+    pub(crate) fn destination(
+        &self,
+        index: usize,
+        from: NodeId,
+        admits: impl Fn(NodeId) -> bool,
+    ) -> Option<NodeId> {
+        let others = self.open.iter().copied().filter(|to| !self.has(index, *to) && admits(*to));
+        others.min_by_key(|to| {
+            let racks = Reverse(self.racks_after(index, from, *to));
+            (racks, self.held(*to), self.bytes(*to), *to)
+        })
     }
 
     /// Moves replicas that share a rack to racks without one.
@@ -186,25 +213,36 @@ impl<'a> Board<'a> {
         let targets: Vec<_> = sources.iter().rev().filter(is_target).collect();
         sources.iter().find_map(|(most, from)| {
             let fewer = targets.iter().take_while(|(least, _)| least + 2 <= *most);
-            fewer.into_iter().find_map(|(_, to)| Some((self.choose(*from, *to)?, *from, *to)))
+            fewer.into_iter().find_map(|(_, to)| Some((self.choose(*from, *to, |_| true)?, *from, *to)))
         })
     }
 
     /// The replica whose move evens out the bytes best. Among similar ones, that of the topic with the most replicas at
     /// the source, and then the smallest.
-    fn choose(&self, from: NodeId, to: NodeId) -> Option<usize> {
+    pub(crate) fn choose(
+        &self,
+        from: NodeId,
+        to: NodeId,
+        admits: impl Fn(usize) -> bool,
+    ) -> Option<usize> {
         let bytes: u64 = self.open.iter().map(|id| self.bytes(*id)).sum();
         let average = bytes / self.open.len().max(1) as u64;
-        let on = |topic, id| self.of_topic.get(&(topic, id)).copied().unwrap_or(0);
-        let movable = self.loads.get(&from)?.held.iter().copied();
-        movable.filter(|index| self.may_move(*index, from, to)).min_by_key(|index| {
-            let Placed { name, bytes, .. } = &self.partitions[*index];
-            let uneven = (self.bytes(from) - bytes).abs_diff(average)
-                + (self.bytes(to) + bytes).abs_diff(average);
-            let topic = name.topic.as_str();
-            let crowded = Reverse((on(topic, from) + 1).saturating_sub(on(topic, to)));
-            (uneven / (average / 20 + 1), crowded, *bytes, *index)
-        })
+        let (source, target) = (self.loads.get(&from)?, self.loads.get(&to)?);
+        let mut best: Option<(u64, Reverse<usize>, u64, usize)> = None;
+        for &index in &source.held {
+            let Placed { bytes, topic, .. } = self.partitions[index];
+            let uneven =
+                (source.bytes - bytes).abs_diff(average) + (target.bytes + bytes).abs_diff(average);
+            let on = |load: &Load| load.of_topic.get(&topic).copied().unwrap_or(0);
+            let crowded = Reverse((on(source) + 1).saturating_sub(on(target)));
+            let key = (uneven / (average / 20 + 1), crowded, bytes, index);
+            // The racks cost the most, so they are counted only for a better candidate.
+            let is_better = best.is_none_or(|best| key < best);
+            if is_better && self.may_move(index, from, to) && admits(index) {
+                best = Some(key);
+            }
+        }
+        best.map(|(.., index)| index)
     }
 
     /// Exchanges large replicas for small ones until no two brokers differ much. Returns whether there were any.
