@@ -12,6 +12,7 @@ mod dev_secure;
 mod hello;
 mod log_writer;
 mod man;
+mod plans;
 mod replacements;
 mod server;
 mod sim;

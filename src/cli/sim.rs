@@ -10,7 +10,7 @@ use crate::faults::PLANTED;
 use crate::sim::{Counts, Finding, Plan, run as simulate};
 
 pub(super) const USAGE: &str = "\
-usage: vltava sim [--seed N] [--seeds N] [--steps N] [--jobs N] [--verbose]
+usage: vltava sim [--seed N] [--seeds N] [--steps N] [--jobs N] [--verbose] [--plans]
 
 Simulates whole clusters in memory: machines, networks and disks that fail, and clients that must not notice. A seed
 repeats a run. Prints what is wrong, and exits with 1 if there is anything. Also prints how often things have happened
@@ -20,6 +20,7 @@ in the runs without findings.
   --seeds N      the number of runs, with one seed after the other (default: 1)
   --steps N      the steps of each run until all faults end (default: 60)
   --jobs N       the runs at the same time (default: one for each core)
+  --plans        instead, measure plans of moves for 200 brokers and 50,000 partitions
   --verbose, -v  print each step; RUST_LOG=info shows the nodes' own log too
 ";
 
@@ -37,6 +38,9 @@ pub(super) fn run(arguments: &[String]) -> i32 {
     if arguments.iter().any(|one| one == "--help" || one == "-h") {
         say(USAGE);
         return 0;
+    }
+    if arguments.iter().any(|one| one == "--plans") {
+        return super::plans::run();
     }
     let options = match parse(arguments) {
         Ok(options) => options,

@@ -18,3 +18,6 @@ pub mod quota;
 
 // Plans which replicas move between brokers, for the tools and the healer.
 pub mod planner;
+
+// Decides which replicas move when brokers are lost, full, new or busy.
+pub mod healer;

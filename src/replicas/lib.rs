@@ -1,6 +1,6 @@
 //! The replicas of a broker, and the runtime of the coordinators that live in them.
 
-use vltava_cluster::metadata;
+use vltava_cluster::{healer, metadata};
 use vltava_network::{client, transport};
 use vltava_objects::archive;
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! The way of a request, from the socket to its handler, and a broker's membership of its cluster.
 
-use vltava_cluster::{metadata, quota, security};
+use vltava_cluster::{healer, metadata, quota, security};
 use vltava_delivery::{share_coordinator, share_partition, transaction};
 use vltava_groups::group;
 use vltava_network::{client, http, sasl, tls, transport};

@@ -1,6 +1,6 @@
 //! A whole node, made of all lower crates.
 
-use vltava_cluster::{metadata, quota, security};
+use vltava_cluster::{healer, metadata, quota, security};
 use vltava_delivery::{share_coordinator, share_partition, transaction};
 use vltava_groups::group;
 use vltava_network::{client, tls, transport};

@@ -19,6 +19,7 @@ pub mod connection;
 pub mod consumer;
 mod controllers;
 mod failure;
+pub mod healer;
 pub mod identity;
 pub mod meter;
 pub mod offsets;

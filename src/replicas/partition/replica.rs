@@ -23,7 +23,7 @@ use super::settings::ReplicaSettings;
 use crate::error::ErrorCode;
 use crate::log::view::PartitionView;
 use crate::log::{Log, Owner};
-use crate::metrics::TopicCounts;
+use crate::metrics::{PartitionCounts, TopicCounts};
 use crate::supervision::{Handle, Refused};
 use crate::types::{LeaderEpoch, NONE, NodeId, Offset, TopicIdPartition, TopicPartition};
 
@@ -42,7 +42,7 @@ pub struct Replica {
     open: AtomicBool,
     view: Arc<PartitionView>,
     settings: ArcSwap<ReplicaSettings>,
-    traffic: Arc<TopicCounts>,
+    traffic: Arc<PartitionCounts>,
     actor: Handle<PartitionActor>,
     /// The appends that the actor has not taken yet.
     inbox: Inbox,
@@ -87,7 +87,7 @@ impl Replica {
             leader: AtomicI32::new(NONE),
             open: AtomicBool::new(false),
             settings: ArcSwap::from_pointee(settings),
-            traffic,
+            traffic: Arc::new(PartitionCounts::new(traffic)),
             actor: Handle::default(),
             inbox: Inbox::default(),
             machine: Mutex::default(),
@@ -209,7 +209,7 @@ impl Replica {
     }
 
     /// The topic's metrics.
-    pub const fn traffic(&self) -> &Arc<TopicCounts> {
+    pub const fn traffic(&self) -> &Arc<PartitionCounts> {
         &self.traffic
     }
 

@@ -29,6 +29,7 @@ use crate::client::{ClientError, Connection, Route};
 use crate::clock::Clock;
 use crate::config::Config;
 use crate::error::{Error, ErrorCode};
+use crate::healer::journal;
 use crate::log::Log;
 use crate::log::manager::LogManager;
 use crate::log::settings::LogSettings;
@@ -326,15 +327,15 @@ async fn work(spec: FetcherSpec, counts: Arc<FetcherCounts>, job: Job) -> Done {
 fn pause_after(spec: &FetcherSpec, replica: &Replica, bytes: usize) -> Millis {
     let settings = replica.settings();
     let throttled = &settings.config.follower_replication_throttled_replicas;
-    // Most topics have no such list.
-    if throttled.is_empty() {
-        return 0;
-    }
     let config = spec.config.load();
-    if !quota::names(throttled, replica.name.partition, config.node_id()) {
+    // Both lists are empty almost always.
+    let rate = if quota::names(throttled, replica.name.partition, config.node_id()) {
+        config.follower_replication_throttled_rate()
+    } else if journal::moves_to(config.healer_journal(), &replica.name, config.node_id()) {
+        config.healer_bytes_per_second()
+    } else {
         return 0;
-    }
-    let rate = config.follower_replication_throttled_rate();
+    };
     spec.quota.spend(bytes, rate, spec.clock.monotonic()).min(PAUSE_MAX_MS)
 }
 

@@ -33,6 +33,7 @@ use crate::coordinator::peers::Peers;
 use crate::coordinator::shards::Shards;
 use crate::error::ErrorCode;
 use crate::group::machine::GroupMachine;
+use crate::healer::shared::Shared;
 use crate::log::manager::LogManager;
 use crate::metadata::Image;
 use crate::metadata::features::{GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION};
@@ -306,6 +307,8 @@ pub struct Context {
     pub audit: Option<Arc<Audit>>,
     /// Quotas of clients.
     pub quotas: Arc<Quotas>,
+    /// The reports of brokers for the healer, and its state.
+    pub healer: Arc<Shared>,
     /// The quota on records that this node sends to followers.
     pub leader_quota: ReplicationQuota,
     /// Receives the metrics that clients push, if that is enabled.

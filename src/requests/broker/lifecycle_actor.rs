@@ -17,6 +17,7 @@ use super::publisher_actor::Published;
 use crate::clock::Clock;
 use crate::controller::client::ControllerClient;
 use crate::error::ErrorCode;
+use crate::healer::shared::Shared;
 use crate::metadata::Image;
 use crate::supervision::{DeathWatch, Stop};
 use crate::transport::Admission;
@@ -57,6 +58,8 @@ pub struct LifecycleSpec {
     pub failed_dirs: Arc<dyn Fn() -> Vec<Uuid> + Send + Sync>,
     /// The log directories that take no new partitions.
     pub cordoned_dirs: CordonedDirs,
+    /// The report for the healer that the next heartbeat takes along.
+    pub healer: Arc<Shared>,
     /// The clock.
     pub clock: Clock,
 }
@@ -223,7 +226,8 @@ impl LifecycleActor {
         }
     }
 
-    fn heartbeat(&self, request: BrokerHeartbeatRequest, ctx: &mut Context<Self>) {
+    fn heartbeat(&self, mut request: BrokerHeartbeatRequest, ctx: &mut Context<Self>) {
+        self.spec.healer.attach_report(&mut request.unknown_tags);
         let timeout =
             Duration::from_millis(self.spec.settings.heartbeat_timeout_ms().unsigned_abs());
         let asked = tokio::time::timeout(timeout, self.spec.controller.send(request));

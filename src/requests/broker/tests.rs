@@ -155,6 +155,7 @@ async fn spec(controller: &Arc<Controller>, clock: &Clock) -> LifecycleSpec {
         admission: Arc::default(),
         lost: watch::Sender::new(None),
         failed_dirs: Arc::new(Vec::new),
+        healer: Arc::default(),
         cordoned_dirs: Arc::new(|_| None),
         listeners: Arc::new(Vec::new),
         clock: clock.clone(),

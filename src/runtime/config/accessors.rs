@@ -113,6 +113,19 @@ accessors! {
     pub unstable_api_versions_enable: bool = "unstable.api.versions.enable";
     pub unstable_feature_versions_enable: bool = "unstable.feature.versions.enable";
 
+    // The healer.
+    pub healer_broker_gone_ms: i64 = "healer.broker.gone.ms";
+    pub healer_bytes_per_second: i64 = "healer.bytes.per.second";
+    pub healer_disk_max_percent: i32 = "healer.disk.max.percent";
+    pub healer_exclude_topics: list = "healer.exclude.topics";
+    pub healer_interval_ms: i32 = "healer.interval.ms";
+    pub healer_journal: list = "healer.journal";
+    pub healer_level: text = "healer.level";
+    pub healer_load_imbalance_percent: i32 = "healer.load.imbalance.percent";
+    pub healer_load_window_ms: i32 = "healer.load.window.ms";
+    pub healer_lost_max_percent: i32 = "healer.lost.max.percent";
+    pub healer_moves_max: i32 = "healer.moves.max";
+
     // Topics.
     pub num_partitions: i32 = "num.partitions";
     pub default_replication_factor: i32 = "default.replication.factor";

@@ -493,6 +493,7 @@ fn context(
             authorizer: authorize::authorizer(config),
             audit: Audit::of(config).map(Arc::new),
             quotas: Quotas::new(wiring::quota_settings(config)),
+            healer: Arc::default(),
             leader_quota: Default::default(),
             telemetry: wiring::telemetry(config),
             schemas: schemas::Store::new(routes.brokers.clone()),

@@ -81,6 +81,7 @@ fn children(shape: &Shape<'_>) -> Vec<Entry> {
                 NodeParts::controller_child,
             ),
             actor("registrar", "broker: makes this controller known", NodeParts::registrar_child),
+            actor("healer", "node: moves replicas where needed", NodeParts::healer_child),
         ]);
     }
     if config.is_broker() {
@@ -147,6 +148,7 @@ fn broker(_: &Shape<'_>) -> Vec<Entry> {
         actor("upkeep", "partition: retention, syncs, checkpoints", NodeParts::upkeep_child),
         actor("cleaner", "partition: compaction", NodeParts::cleaner_child),
         actor("mover", "partition: replicas to other log directories", NodeParts::mover_child),
+        actor("load", "node: disks and traffic for the healer", NodeParts::load_child),
         actor("assignments", "broker: tells where replicas lie", NodeParts::assignments_child),
         supervisor("replication", "", 10, |_| {
             vec![

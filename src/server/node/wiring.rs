@@ -396,6 +396,7 @@ pub(super) fn lifecycle_spec(parts: &NodeParts) -> LifecycleSpec {
         standing: parts.standing.clone(),
         admission: parts.admission.clone(),
         lost: parts.lost.clone(),
+        healer: parts.context.healer.clone(),
         failed_dirs: Arc::new({
             let logs = parts.logs.clone();
             move || super::directories::failed(&logs)

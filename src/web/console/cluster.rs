@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use super::fault::{Fault, check};
 use super::service::Node;
+use crate::client::healer::{self, Line};
 use crate::client::{Cluster, troubles};
 use crate::security::vocabulary::Operation;
 use crate::types::{METADATA_TOPIC, NodeId};
@@ -87,6 +88,14 @@ pub(super) async fn disks(cluster: &mut Cluster) -> Result<Value, Fault> {
 pub(super) async fn troubles(cluster: &mut Cluster) -> Result<Value, Fault> {
     let found = troubles::of_brokers(cluster, Vec::new()).await?;
     Ok(found.iter().map(|one| json!({"broker": one.node, "text": one.text})).collect())
+}
+
+/// The decisions of the healer, with their reasons.
+pub(super) async fn healer(cluster: &mut Cluster) -> Result<Value, Fault> {
+    let found = healer::ask(cluster).await?;
+    let line =
+        |one: &Line| json!({"kind": one.kind.name(), "reason": one.reason, "detail": one.detail});
+    Ok(json!({"lines": found.iter().map(line).collect::<Vec<_>>()}))
 }
 
 fn dir(dir: &DescribeLogDirsResult) -> Value {

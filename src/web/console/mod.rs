@@ -25,6 +25,7 @@
 //! | `logout` | | |
 //! | `cluster` | | `id`, `controller`, `node`, `brokers`, `quorum` or why there is none |
 //! | `disks` | | `brokers` with their log directories, `topics` with the bytes of all replicas |
+//! | `healer` | | `lines`: the healer's state and decisions, each with `kind`, `reason` and `detail` |
 //! | `actors` | | the actors of this node as a tree |
 //! | `topics` | | `topics` with the number of partitions, and of those that lack replicas or a leader |
 //! | `topic` | `topic` | its partitions with leaders, replicas and offsets |

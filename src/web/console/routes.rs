@@ -26,6 +26,7 @@ pub(super) async fn answer(
         "cluster" => brokers::describe(cluster, node.id).await,
         "disks" => brokers::disks(cluster).await,
         "troubles" => brokers::troubles(cluster).await,
+        "healer" => brokers::healer(cluster).await,
         "actors" => brokers::actors(cluster, node).await,
         "topics" => topics::list(cluster).await,
         "topic" => topics::describe(cluster, &read(body)?).await,

@@ -7,6 +7,7 @@
 
 use crate::api::context::{Call, ListenerKind};
 use crate::api::{forward, permissions, troubles};
+use crate::client::healer::{self, Kind, Line};
 use crate::client::troubles::attach;
 use crate::controller::handle::ControllerHandle;
 use crate::error::ErrorCode;
@@ -30,7 +31,7 @@ pub(crate) async fn handle(call: Call, request: DescribeQuorumRequest) -> Descri
         return refuse_each(&request, ErrorCode::UnknownTopicOrPartition);
     }
     let local = async |_: &ControllerHandle| match call.context.quorum.describe().await {
-        Ok(description) => Ok(describe(&description, &call)),
+        Ok(description) => Ok(with_healer(describe(&description, &call), &request, &call)),
         // The quorum has just elected another leader.
         Err(ErrorCode::NotLeaderOrFollower) if call.session.kind == ListenerKind::Broker => {
             Err(ErrorCode::NotController)
@@ -41,6 +42,22 @@ pub(crate) async fn handle(call: Call, request: DescribeQuorumRequest) -> Descri
         Err(code) => Err(code),
     };
     forward::by_controller(&call, &request, TIMEOUT_MS, local).await.unwrap_or_else(refused)
+}
+
+/// Adds the state of the healer, if the request asks for it.
+fn with_healer(
+    mut response: DescribeQuorumResponse,
+    request: &DescribeQuorumRequest,
+    call: &Call,
+) -> DescribeQuorumResponse {
+    if healer::is_asked(&request.unknown_tags) {
+        let starting =
+            [Line::new(Kind::State, "the healer has not looked yet", "the controller is new")];
+        let status = call.context.healer.status.lock();
+        let lines = status.as_ref().map_or(&starting[..], |status| &status.lines[..]);
+        healer::attach(&mut response.unknown_tags, lines);
+    }
+    response
 }
 
 fn refused(code: ErrorCode) -> DescribeQuorumResponse {

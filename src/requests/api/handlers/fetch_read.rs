@@ -33,7 +33,7 @@ use crate::api::permissions;
 use crate::error::{Error, ErrorCode};
 use crate::log::view::{FetchData, PartitionView, RecordsSlice, decrypt};
 use crate::log::waiters::{Guard, Wake, Watch};
-use crate::metrics::{ReplicationMetrics, TopicCounts};
+use crate::metrics::{PartitionCounts, ReplicationMetrics};
 use crate::partition::replica::Replica;
 use crate::types::{LeaderEpoch, NONE, Offset};
 use crate::wire::messages::fetch::{
@@ -95,7 +95,7 @@ pub(in crate::api) struct Read {
     /// The time until which a quota withholds the records.
     pub(super) withheld: Option<Instant>,
     /// The topic's metrics; none for errors that clients handle by themselves.
-    pub(super) traffic: Option<Arc<TopicCounts>>,
+    pub(super) traffic: Option<Arc<PartitionCounts>>,
     /// Whether the leader waits for the follower's next fetch.
     is_awaited: bool,
     /// The place of the records.

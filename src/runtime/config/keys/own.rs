@@ -28,6 +28,28 @@ pub static OWN: &[Key] = keys! {
         "The file with the master keys for encrypted topics: a name, =, and 32 bytes in base64 or hex a line.";
     "group.classic.heartbeat.wait.max.ms": Int = "0", Between(0, 2500), Low, ReadOnly,
         "Without effect: heartbeats are answered at once.";
+    "healer.broker.gone.ms": Long = "1800000", AtLeast(1000), Medium, ClusterWide,
+        "How long a broker may be away before the healer replaces its replicas.";
+    "healer.bytes.per.second": Long = "20971520", AtLeast(1024), Medium, ClusterWide,
+        "How many bytes a second one broker copies for the moves of the healer.";
+    "healer.disk.max.percent": Int = "85", Between(10, 100), Medium, ClusterWide,
+        "How full a disk may be before the healer moves replicas off it.";
+    "healer.exclude.topics": List = "", List, Low, ClusterWide,
+        "The topics that the healer never moves: names, or their beginnings with *.";
+    "healer.interval.ms": Int = "30000", Between(100, 600000), Low, ClusterWide,
+        "How often brokers report their disks and traffic, and the healer looks at the cluster.";
+    "healer.journal": List = "", List, Low, ClusterWide,
+        "The work that the healer has in hand. It writes this setting itself.";
+    "healer.level": String = "suggest", OneOf(&["off", "suggest", "on"]), High, ClusterWide,
+        "Whether the healer moves replicas (on), only says which it would move (suggest), or does not look (off).";
+    "healer.load.imbalance.percent": Int = "50", Between(0, 1000), Low, ClusterWide,
+        "How far the traffic of a broker may be above the average. 0: traffic causes no move.";
+    "healer.load.window.ms": Int = "900000", AtLeast(1000), Low, ClusterWide,
+        "The time over which traffic is averaged, and for which it must stay uneven before the healer acts.";
+    "healer.lost.max.percent": Int = "40", Between(0, 100), Low, ClusterWide,
+        "The healer begins no move while a larger part of the brokers is gone.";
+    "healer.moves.max": Int = "10", Between(1, 100), Medium, ClusterWide,
+        "How many replicas the healer moves at the same time, in the whole cluster.";
     "log.encryption.key": String = "", Any, Medium, ClusterWide,
         "The encryption.key of topics that have none of their own.";
     "logging.format": String = "text", OneOf(&["text", "json"]), Low, ReadOnly,

@@ -6,6 +6,7 @@ mod cluster;
 mod connections;
 mod exporters;
 mod groups;
+mod healer;
 mod lags;
 mod mailboxes;
 mod metadata;
@@ -50,6 +51,7 @@ pub(super) fn install(metrics: &Metrics, parts: &Arc<NodeParts>) {
     metrics.on_scrape(reading(parts, move |parts| connections.families(parts)));
     metrics.on_scrape(reading(parts, move |parts| threads.families(parts.clock.monotonic())));
     metrics.on_scrape(reading(parts, node));
+    metrics.on_scrape(reading(parts, healer::families));
     metrics.on_scrape(reading(parts, |parts| parts.registry().families()));
     metrics
         .on_scrape(reading(parts, |parts| share_partitions::page(&parts.context.share_partitions)));

@@ -55,6 +55,7 @@ const SECTIONS: &[(&str, &[&str])] = &[
     ("Controller, metadata and quorum", &[
         "kafka_broker", "kafka_controller_", "kafka_server_brokermetadata", "kafka_server_metadataloader_",
         "kafka_server_node_", "kafka_server_raft_", "kafka_server_snapshot", "kafka_topic_",
+        "vltava_healer_",
     ]),
     ("The node and its process", &[""]),
 ];

@@ -47,6 +47,22 @@ async function disks() {
   return h("div", { class: "scroll" }, h("table", { "aria-label": "disks" }, h("thead", {}, h("tr", {}, head)), h("tbody", {}, rows)));
 }
 
+/** The words and the colours for the healer's decisions. */
+const DECISIONS = { waits: ["waits", "warn"], stuck: ["is stuck", "bad"], moves: ["moves", "good"], suggests: ["suggests", "warn"], did: ["earlier", "faint"] };
+
+async function healer() {
+  const { lines, message } = await call("healer").catch((error) => ({ message: error.message }));
+  if (!lines?.length) return h("p", { class: "faint" }, message ?? "");
+  const [state, ...rows] = lines;
+  const columns = [
+    { title: "Decision", value: (one) => one.kind, show: (one) => h("span", { class: DECISIONS[one.kind]?.[1] }, DECISIONS[one.kind]?.[0]) },
+    { title: "Subject", value: (one) => one.detail },
+    { title: "Reason", value: (one) => one.reason },
+  ];
+  const sentence = `${state.reason[0].toUpperCase()}${state.reason.slice(1)} (${state.detail}).`;
+  return [h("p", {}, sentence), rows.length > 0 && table({ label: "decisions of the healer", columns, rows })];
+}
+
 async function all() {
   const cluster = await call("cluster");
   const columns = [
@@ -66,8 +82,8 @@ export async function show(main, [id, tab = "settings"], signal) {
     main.append(panel("", place));
     return place.ready;
   }
-  const places = [later(all), later(disks)];
-  main.append(h("h1", {}, "Brokers"), places[0], panel("Disks", places[1]));
+  const places = [later(all), later(disks), later(healer)];
+  main.append(h("h1", {}, "Brokers"), places[0], panel("Disks", places[1]), panel("Healer", places[2]));
   every(10_000, signal, () => places.forEach((place) => place.refresh()));
   return Promise.all(places.map((place) => place.ready));
 }

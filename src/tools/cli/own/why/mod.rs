@@ -5,6 +5,7 @@ mod acl;
 mod answer;
 mod ask;
 mod group;
+mod healer;
 mod isr;
 mod lag;
 mod leader;
@@ -37,6 +38,7 @@ async fn why(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     let words: Vec<&str> = parsed.arguments.iter().map(String::as_str).collect();
     let answer = match words[..] {
         ["group", name] => ask::group(cluster, name).await?,
+        ["healer"] => healer::answer(&crate::client::healer::ask(cluster).await?),
         ["isr", subject] => ask::isr(cluster, subject).await?,
         ["lag", name] => ask::lag(cluster, name, pause).await?,
         ["lso", place] => ask::lso(cluster, place).await?,

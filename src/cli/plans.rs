@@ -1,0 +1,45 @@
+//! `vltava sim --plans`: measures the planner and the healer on a large cluster.
+
+use std::time::Instant;
+
+use vltava_cluster::healer::example::{impatient, large_cluster};
+use vltava_cluster::healer::machine::Healer;
+use vltava_cluster::planner::{Wish, plan};
+
+use super::say;
+
+const BROKERS: i32 = 200;
+const PARTITIONS: i32 = 50_000;
+
+/// Prints the time of each kind of plan. The exit code is 1 if one takes a second or more.
+pub(super) fn run() -> i32 {
+    say(&format!("{BROKERS} brokers in 3 racks, {PARTITIONS} partitions with 3 replicas\n"));
+    let (well, hurt) =
+        (large_cluster(BROKERS, PARTITIONS, false), large_cluster(BROKERS, PARTITIONS, true));
+    let (off, onto) = (
+        Wish { off: [1].into(), ..Wish::default() },
+        Wish { onto: [BROKERS].into(), ..Wish::default() },
+    );
+    let settings = impatient();
+    let are_quick = [
+        timed("a broker is emptied", || plan(&hurt.layout, &off).targets.len()),
+        timed("a new broker gets its share", || plan(&well.layout, &onto).targets.len()),
+        timed("the whole cluster is evened out", || {
+            plan(&well.layout, &Wish::default()).targets.len()
+        }),
+        timed("a step of the healer for a lost broker", || {
+            Healer::default().step(&hurt, &settings, 0).status.lines.len() - 1
+        }),
+        timed("a step of the healer for a new broker", || {
+            Healer::default().step(&well, &settings, 0).status.lines.len() - 1
+        }),
+    ];
+    i32::from(are_quick.contains(&false))
+}
+
+fn timed(name: &str, count: impl FnOnce() -> usize) -> bool {
+    let began = Instant::now();
+    let (count, ms) = (count(), began.elapsed().as_millis());
+    say(&format!("{name}: {count} partitions change, {ms} ms\n"));
+    ms < 1_000
+}

@@ -1,0 +1,31 @@
+//! The healer: moves replicas when a broker is gone, a disk is too full, a new broker is empty, or the load is uneven.
+//! These are its decisions; `node::healer_actor` carries them out beside the active controller.
+//!
+//! ```text
+//! broker: load ── heartbeat ──▶ shared ──▶ view ──▶ machine ──▶ journal, reassignments ──▶ controller
+//!                                image ──────╯          ╰──▶ status ──▶ `vltava why`, the console, metrics
+//! ```
+//!
+//! # In which order to read
+//!
+//! 1. [`settings`]; [`load`]: a broker's report; [`journal`]: the state that outlives a controller.
+//! 2. [`view`]: the cluster at one moment. [`machine`]: follows moves, waits, and chooses new ones.
+//! 3. [`shared`]: the values that a node's parts pass to each other. [`example`]: a large cluster for measuring.
+//!
+//! # What must stay true
+//!
+//! * Below the level `on` no move begins, and nothing is written but the end of earlier moves.
+//! * A move is in the journal before it begins. The journal is also its throttle, so none can stay behind.
+//! * A move replaces one replica, which stays until the new one is in sync: the in-sync set never shrinks by it.
+//! * Moves that are not in the journal are never touched.
+
+pub mod example;
+pub mod journal;
+pub mod load;
+pub mod machine;
+pub mod settings;
+pub mod shared;
+pub mod view;
+
+#[cfg(test)]
+mod tests;
