@@ -134,6 +134,22 @@ groups:
           summary: "The certificate of {{ $labels.listener }} on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
           description: "Put a new one in its place. The node notices without a restart."
 
+      - alert: VltavaHealerIsStuck
+        expr: max(vltava_healer_stuck) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The healer cannot mend a lost broker or a full disk"
+          description: "`vltava why healer` has the reason. Usually the cluster needs another broker, or more room."
+
+      - alert: VltavaHealerSuggestsMoves
+        expr: max(vltava_healer_suggested_moves) > 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "The healer would move replicas, and may not"
+          description: "`vltava why healer` lists the moves. It makes them with healer.level=on."
+
       - alert: VltavaActorsDie
         expr: sum by (instance) (increase(vltava_actor_restarts_total[15m])) > 3
         labels: {severity: warning}

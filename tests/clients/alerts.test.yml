@@ -62,6 +62,18 @@ tests:
           - {labels: '{alertname="VltavaGroupLagIncomplete"}', value: 1}
           - {labels: '{alertname="VltavaNodeGetsNoMetadata", instance="b"}', value: 1}
 
+  - name: the healer is stuck, and has suggested moves for a short time only
+    interval: 1m
+    input_series:
+      - {series: 'vltava_healer_stuck{instance="a"}', values: "0x5 3x55"}
+      - {series: 'vltava_healer_stuck{instance="standby"}', values: "0x60"}
+      - {series: 'vltava_healer_suggested_moves{instance="a"}', values: "0x5 8x55"}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing", alertname=~"VltavaHealer.*"})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="VltavaHealerIsStuck"}', value: 1}
+
   - name: remote storage is away
     interval: 1m
     input_series:

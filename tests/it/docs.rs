@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use crate::tidy::{crates, modules};
 
-const PAGES: [&str; 18] = [
+const PAGES: [&str; 19] = [
     "README.md",
     "CONTRIBUTING.md",
     "ARCHITECTURE.md",
@@ -14,6 +14,7 @@ const PAGES: [&str; 18] = [
     "docs/containers.md",
     "docs/development.md",
     "docs/differences.md",
+    "docs/healer.md",
     "docs/http.md",
     "docs/install.md",
     "docs/metrics.md",

@@ -108,7 +108,8 @@ mod tests {
     #[test]
     fn a_report_survives_its_text_and_other_texts_are_refused() {
         let one = ReplicaLoad { bytes: 5, rate_in: 6, rate_out: 7, is_on_fullest: true };
-        let load = Load { total: 9, used: 8, replicas: [(TopicPartition::new("t", 1), one)].into() };
+        let load =
+            Load { total: 9, used: 8, replicas: [(TopicPartition::new("t", 1), one)].into() };
         assert_eq!(Load::decode(&load.encode()), Some(load));
         for text in ["", "1", "1 x", "1 2\nt", "1 2\nt 1 -5 0 0 0"] {
             assert_eq!(Load::decode(text), None, "{text}");
@@ -118,7 +119,8 @@ mod tests {
     #[test]
     fn a_rate_arrives_within_its_window() {
         let mut smoothed = Smoothed::default();
-        let read = |second: u32| smoothed.read(u64::from(second) * 1000, i64::from(second) * 1000, 60_000);
+        let read =
+            |second: u32| smoothed.read(u64::from(second) * 1000, i64::from(second) * 1000, 60_000);
         let rates: Vec<u64> = (0..=60).map(read).collect();
         assert!(rates[1] < 100 && (940..=1000).contains(&rates[60]), "{rates:?}");
     }

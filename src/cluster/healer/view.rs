@@ -68,7 +68,8 @@ impl View {
                 let removing = &known.removing_replicas;
                 if known.is_reassigning() {
                     let adding = known.adding_replicas.clone();
-                    self.moving.insert(place.clone(), Moving { adding, removing: removing.clone() });
+                    self.moving
+                        .insert(place.clone(), Moving { adding, removing: removing.clone() });
                 }
                 let is_offline = |id: &NodeId| {
                     let found = image.cluster.broker(*id).zip(known.directory(*id));

@@ -11,6 +11,9 @@ const GAP_MIN: u64 = 64 << 20;
 /// So are those below this part of the average.
 const GAP_PART: u64 = 5;
 
+/// The racks to which no replica of a broker can go. Without this, each move would search all brokers of other racks.
+type Closed = BTreeMap<NodeId, Vec<Option<usize>>>;
+
 /// A partition with its planned replicas.
 #[derive(Debug)]
 pub(super) struct Placed<'a> {
@@ -37,14 +40,18 @@ pub(crate) struct Board<'a> {
     partitions: Vec<Placed<'a>>,
     /// The brokers that replicas may move to.
     open: BTreeSet<NodeId>,
-    racks: BTreeMap<NodeId, &'a str>,
+    /// The numbers of the racks.
+    racks: BTreeMap<NodeId, usize>,
     loads: BTreeMap<NodeId, Load>,
 }
 
 impl<'a> Board<'a> {
     pub(crate) fn new(layout: &'a Layout, open: BTreeSet<NodeId>) -> Self {
-        let racks = layout.brokers.iter();
-        let racks = racks.filter_map(|(id, broker)| Some((*id, broker.rack.as_deref()?)));
+        let names: Vec<_> = layout.brokers.values().map(|broker| broker.rack.as_deref()).collect();
+        let racks = layout.brokers.iter().filter_map(|(id, broker)| {
+            let own = broker.rack.as_deref()?;
+            Some((*id, names.iter().position(|name| *name == Some(own))?))
+        });
         // The partitions of a topic follow each other.
         let (mut topic, mut latest) = (0, "");
         let mut placed = Vec::with_capacity(layout.partitions.len());
@@ -197,8 +204,14 @@ impl<'a> Board<'a> {
     pub(super) fn level_counts(&mut self, onto: &BTreeSet<NodeId>) {
         let all: usize = self.open.iter().map(|id| self.held(*id)).sum();
         let share = all.div_ceil(self.open.len().max(1));
-        while let Some((index, from, to)) = self.levelling_move(onto, share) {
-            self.replace(index, from, to);
+        // Moves may open a rack that was closed, so the search ends only after a round without any.
+        let mut is_changed = true;
+        while std::mem::take(&mut is_changed) {
+            let mut closed = Closed::new();
+            while let Some((index, from, to)) = self.levelling_move(onto, share, &mut closed) {
+                self.replace(index, from, to);
+                is_changed = true;
+            }
         }
     }
 
@@ -206,15 +219,30 @@ impl<'a> Board<'a> {
         &self,
         onto: &BTreeSet<NodeId>,
         share: usize,
+        closed: &mut Closed,
     ) -> Option<(usize, NodeId, NodeId)> {
         let mut sources: Vec<_> = self.open.iter().map(|id| (self.held(*id), *id)).collect();
         sources.sort_by_key(|(count, id)| (Reverse(*count), *id));
         let is_target = |(count, id): &&(usize, NodeId)| *count < share && onto.contains(id);
-        let targets: Vec<_> = sources.iter().rev().filter(is_target).collect();
-        sources.iter().find_map(|(most, from)| {
-            let fewer = targets.iter().take_while(|(least, _)| least + 2 <= *most);
-            fewer.into_iter().find_map(|(_, to)| Some((self.choose(*from, *to, |_| true)?, *from, *to)))
-        })
+        let targets = sources.iter().rev().filter(is_target);
+        let targets: Vec<_> =
+            targets.map(|(count, id)| (*count, *id, self.racks.get(id).copied())).collect();
+        for &(most, from) in &sources {
+            let closed = closed.entry(from).or_default();
+            for &(_, to, rack) in targets.iter().take_while(|(least, ..)| least + 2 <= most) {
+                if closed.contains(&rack) {
+                    continue;
+                }
+                if let Some(index) = self.choose(from, to, |_| true) {
+                    return Some((index, from, to));
+                }
+                let loses = |index| self.racks_after(index, from, to) < self.racks(index);
+                if self.indices(from).into_iter().all(loses) {
+                    closed.push(rack);
+                }
+            }
+        }
+        None
     }
 
     /// The replica whose move evens out the bytes best. Among similar ones, that of the topic with the most replicas at

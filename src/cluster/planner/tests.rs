@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Plan, Wish, plan};
 use super::layout::{Broker, Layout, Partition};
+use super::{Plan, Wish, plan};
 use crate::random::Random;
 use crate::types::{NodeId, TopicPartition};
 

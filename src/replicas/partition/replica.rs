@@ -208,7 +208,7 @@ impl Replica {
         self.settings().log.tier.is_some()
     }
 
-    /// The topic's metrics.
+    /// The counts of its traffic, which also count for the topic's metrics.
     pub const fn traffic(&self) -> &Arc<PartitionCounts> {
         &self.traffic
     }

@@ -120,7 +120,7 @@ impl<'a> Chooser<'a> {
 
     /// Replaces the replicas of brokers that are gone. The partitions nearest to `min.insync.replicas` come first.
     pub(super) fn replace_gone(&mut self, gone: &BTreeSet<NodeId>) {
-        let mut lost = Vec::new();
+        let mut lost: Vec<(usize, NodeId)> = Vec::new();
         for id in gone {
             lost.extend(self.board.indices(*id).into_iter().map(|index| (index, *id)));
         }
@@ -164,7 +164,8 @@ impl<'a> Chooser<'a> {
                 return self.disks.needs_relief(from);
             }
             let (place, partition) = self.partitions[index];
-            let helps = load.replicas.get(place).is_some_and(|one| one.is_on_fullest && one.bytes > 0);
+            let helps =
+                load.replicas.get(place).is_some_and(|one| one.is_on_fullest && one.bytes > 0);
             if !helps || partition.leader.is_none() || !self.is_free(index) {
                 continue;
             }
@@ -174,7 +175,8 @@ impl<'a> Chooser<'a> {
             }
         }
         if self.disks.stays_full(from) && !self.is_spent() {
-            let reason = format!("a disk of broker {from} is too full, and no replica can leave it");
+            let reason =
+                format!("a disk of broker {from} is too full, and no replica can leave it");
             let used = format!("{} % are used", load.used * 100 / load.total.max(1));
             self.stuck.push(Line::new(Kind::Stuck, reason, used));
         }
@@ -185,8 +187,10 @@ impl<'a> Chooser<'a> {
     pub(super) fn fill(&mut self, to: NodeId) -> bool {
         let all: usize = self.open.iter().map(|id| self.board.held(*id)).sum();
         let (share, before) = (all / self.open.len().max(1), self.choices.len());
+        // A broker that has nothing to give is not searched again.
+        let mut givers = self.open.clone();
         while self.open.contains(&to) && self.board.held(to) < share && !self.is_spent() {
-            let mut sources: Vec<_> = self.open.iter().map(|id| (self.board.held(*id), *id)).collect();
+            let mut sources: Vec<_> = givers.iter().map(|id| (self.board.held(*id), *id)).collect();
             sources.retain(|(count, _)| *count >= self.board.held(to) + 2);
             sources.sort_unstable_by_key(|(count, id)| (Reverse(*count), *id));
             let found = sources.into_iter().find_map(|(_, from)| {
@@ -195,7 +199,11 @@ impl<'a> Chooser<'a> {
                     let has_just_come = past.iter().any(|past| past.reached == Some(from));
                     !has_just_come && self.is_well(index) && self.admits(index, to)
                 };
-                Some((self.board.choose(from, to, fits)?, from))
+                let index = self.board.choose(from, to, fits);
+                if index.is_none() {
+                    givers.remove(&from);
+                }
+                Some((index?, from))
             });
             let Some((index, from)) = found else { break };
             self.take(Cause::Empty, index, from, to);
@@ -221,17 +229,21 @@ impl<'a> Chooser<'a> {
         let mut quiet: Vec<NodeId> = self.open.iter().copied().collect();
         quiet.sort_by_key(|id| traffic.brokers.get(id).copied());
         quiet.truncate(QUIET_MAX);
-        let mut found = Vec::new();
+        let mut found: Vec<(bool, u64, usize, NodeId, u64)> = Vec::new();
         for index in self.board.indices(from) {
             let (place, partition) = self.partitions[index];
-            let (count, leads) = (partition.replicas.len(), partition.replicas.first() == Some(&from));
+            let (count, leads) =
+                (partition.replicas.len(), partition.replicas.first() == Some(&from));
             let rate = traffic.of_replica(place, count, leads);
             if rate == 0 || !self.is_well(index) || !self.memory.of(place).is_empty() {
                 continue;
             }
             let handed = rate - traffic.of_replica(place, count, false);
-            for to in partition.replicas.iter().filter(|id| **id != from && self.open.contains(id)) {
-                found.extend(traffic.gain(from, *to, handed).map(|gain| (true, gain, index, *to, handed)));
+            for to in partition.replicas.iter().filter(|id| **id != from && self.open.contains(id))
+            {
+                found.extend(
+                    traffic.gain(from, *to, handed).map(|gain| (true, gain, index, *to, handed)),
+                );
             }
             for to in quiet.iter().copied() {
                 let gain = traffic.gain(from, to, rate);

@@ -16,7 +16,7 @@ const STALLED_MS: Millis = 900_000;
 pub(super) struct Progress {
     /// The fewest bytes that the new replica has lacked, and when.
     least: (u64, Millis),
-    is_cancelled: bool,
+    pub(super) is_cancelled: bool,
 }
 
 impl Progress {
@@ -91,7 +91,10 @@ impl Healer {
             }
         } else if progress.is_some_and(|progress| !progress.is_cancelled) {
             self.memory.rest(&one.place, self.now);
-            self.note("somebody has changed the move".to_owned(), format!("gave up {}", one.text()));
+            self.note(
+                "somebody has changed the move".to_owned(),
+                format!("gave up {}", one.text()),
+            );
         }
     }
 

@@ -60,7 +60,7 @@ impl Memory {
 
     /// The moves that the reports of disks may not show yet, with their sources and targets.
     pub(super) fn latest(&self, now: Millis) -> Vec<(&TopicPartition, NodeId, NodeId)> {
-        let mut latest = Vec::new();
+        let mut latest: Vec<(&TopicPartition, NodeId, NodeId)> = Vec::new();
         for (place, moves) in &self.past {
             let recent = moves.iter().filter(|past| now - past.at < LAG_MS);
             latest.extend(recent.filter_map(|past| Some((place, past.left, past.reached?))));

@@ -112,7 +112,7 @@ impl Healer {
 
     /// The controller has refused to change a partition.
     pub fn refused(&mut self, place: &TopicPartition, why: &str) {
-        self.progress.remove(place);
+        self.skipped(place);
         if !self.memory.is_resting(place) {
             self.memory.rest(place, self.now);
             self.note(why.to_owned(), format!("could not change {place}"));
@@ -121,7 +121,7 @@ impl Healer {
 
     /// The change of a partition was not sent, since the partition had changed meanwhile. It may be chosen again.
     pub fn skipped(&mut self, place: &TopicPartition) {
-        self.progress.remove(place);
+        self.progress.retain(|known, progress| known != place || progress.is_cancelled);
     }
 
     /// The moves of a step may not have begun, since the controller did not answer.
@@ -160,7 +160,8 @@ impl Healer {
         }
         // With very few replicas a broker is empty by chance.
         if count >= 2 * layout.brokers.len() {
-            self.filling.extend(layout.brokers.keys().filter(|id| !self.used.contains(id)));
+            let ids = layout.brokers.keys().copied();
+            self.filling.extend(ids.filter(|id| takes(id) && !self.used.contains(id)));
         }
         // One that restarts halfway goes on afterwards.
         let restarts = |id: &NodeId| self.down_since.contains_key(id) && !self.gone.contains(id);
@@ -174,7 +175,10 @@ impl Healer {
         let all = serving().count() + self.down_since.len();
         if self.gone.len() * 100 > all * settings.lost_percent {
             let reason = "too much of the cluster is lost: this looks like a failure of the network or of a site";
-            let detail = format!("{} of {all} brokers are gone; see healer.lost.max.percent", self.gone.len());
+            let detail = format!(
+                "{} of {all} brokers are gone; see healer.lost.max.percent",
+                self.gone.len()
+            );
             lines.push(Line::new(Kind::Stuck, reason, detail));
         }
         for (id, since) in self.down_since.iter().filter(|(id, _)| !self.gone.contains(id)) {
@@ -193,7 +197,8 @@ impl Healer {
             lines.push(Line::new(Kind::Waits, "somebody else moves partitions", place.to_string()));
         }
         for id in serving().filter(|id| !view.loads.contains_key(id)) {
-            let reason = "brokers have not reported their disks: they have just started, or are Kafka's";
+            let reason =
+                "brokers have not reported their disks: they have just started, or are Kafka's";
             lines.push(Line::new(Kind::Waits, reason, format!("broker {id}")));
         }
         lines
@@ -210,7 +215,8 @@ impl Healer {
     ) -> Vec<Choice> {
         let ids = view.layout.brokers.keys().copied();
         self.relieving.extend(ids.filter(|id| disks.stays_full(*id)));
-        self.relieving.extend(running.iter().filter(|one| one.cause == Cause::Disk).map(|one| one.from));
+        self.relieving
+            .extend(running.iter().filter(|one| one.cause == Cause::Disk).map(|one| one.from));
         self.relieving.retain(|id| view.layout.serves(*id) && disks.needs_relief(*id));
         let (traffic, now) = (Traffic::new(view), self.now);
         let is_uneven = running.is_empty() && traffic.is_uneven(settings);
@@ -284,7 +290,10 @@ impl Healer {
             Level::Suggest => "suggest",
             Level::On => "on",
         };
-        lines.insert(0, Line::new(Kind::State, format!("the healer {state}"), format!("level {level}")));
+        lines.insert(
+            0,
+            Line::new(Kind::State, format!("the healer {state}"), format!("level {level}")),
+        );
         lines.extend(self.events.iter().map(|(at, line)| Line {
             detail: format!("{} s ago: {}", (self.now - at) / 1000, line.detail),
             ..line.clone()
