@@ -7,8 +7,6 @@ use vltava_cluster::{metadata, planner, quota, security};
 use vltava_formats::{catalog, schema};
 use vltava_network::{client, http, sasl, tls, transport};
 use vltava_objects::{archive, object_store};
-#[cfg(test)]
-use vltava_protocol::random;
 use vltava_protocol::{clock, encoding, error, java, re2, types, wire};
 use vltava_runtime::{config, host_name};
 use vltava_storage::{encryption, log};

@@ -53,7 +53,7 @@ class Site(Brokers):
             self.disk(node).mkdir()
             if disks and node:
                 subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={DISK}", "tmpfs", self.disk(node)], check=True)
-                stack.callback(subprocess.run, ["umount", self.disk(node)], check=False)
+                stack.callback(unmount, self.disk(node))
             own = {
                 "node.id": node,
                 "process.roles": "broker" if node else "controller",
@@ -104,7 +104,7 @@ class Load:
 
     def __init__(self, site: Site, topic: str, count: int) -> None:
         self.site, self.topic, self.count = site, topic, count
-        settings = {"enable.idempotence": True, "linger.ms": 20, "log_level": 0, "retry.backoff.ms": 50}
+        settings = {"enable.idempotence": True, "linger.ms": 20, "log_level": 0, "batch.size": 131072}
         self.producer = Producer({"bootstrap.servers": site.address, **settings})
         self.sent, self.longest_wait = 0, 0.0
         self.errors: list[KafkaError] = []
@@ -167,10 +167,14 @@ def site_of(directory: Path, count: int, settings: dict[str, Any], disks: bool =
         yield Site(stack, directory, count, settings, disks)
 
 
+def unmount(directory: Path) -> None:
+    subprocess.run(["umount", directory], check=True)
+
+
 def can_mount(directory: Path) -> bool:
     if os.geteuid() != 0 or subprocess.run(["mount", "-t", "tmpfs", "tmpfs", directory], check=False).returncode != 0:
         return False
-    subprocess.run(["umount", directory], check=True)
+    unmount(directory)
     return True
 
 

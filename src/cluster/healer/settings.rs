@@ -24,6 +24,8 @@ pub struct Settings {
     /// `healer.load.window.ms`.
     pub window_ms: Millis,
     pub(super) gone_ms: Millis,
+    /// How long the reports of disks may lag behind a move: a broker deletes a replica's files after a delay.
+    pub(super) lag_ms: Millis,
     pub(super) disk_percent: u64,
     pub(super) imbalance_percent: u64,
     pub(super) lost_percent: usize,
@@ -34,6 +36,8 @@ pub struct Settings {
 impl Settings {
     /// The settings of a configuration.
     pub fn of(config: &Config) -> Self {
+        let delay = config.get("log.segment.delete.delay.ms");
+        let delay_ms = delay.and_then(|text| text.trim().parse::<i32>().ok()).unwrap_or(60_000);
         Self {
             level: match config.healer_level() {
                 "on" => Level::On,
@@ -43,6 +47,7 @@ impl Settings {
             interval_ms: config.healer_interval_ms().into(),
             window_ms: config.healer_load_window_ms().into(),
             gone_ms: config.healer_broker_gone_ms(),
+            lag_ms: Millis::from(delay_ms) + 4 * Millis::from(config.healer_interval_ms()),
             disk_percent: config.healer_disk_max_percent().unsigned_abs().into(),
             imbalance_percent: config.healer_load_imbalance_percent().unsigned_abs().into(),
             lost_percent: usize::try_from(config.healer_lost_max_percent()).unwrap_or(0),

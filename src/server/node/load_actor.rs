@@ -1,4 +1,5 @@
-//! Measures a broker's disks and replicas for the healer, and leaves the report for the next heartbeat. It opens no log.
+//! Measures a broker's disks and replicas for the healer, and leaves the report for the next heartbeat.
+//! It opens no log.
 
 use std::collections::HashMap;
 use std::sync::Arc;

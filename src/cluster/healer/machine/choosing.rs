@@ -161,7 +161,7 @@ impl<'a> Chooser<'a> {
         indices.sort_by_key(|index| Reverse(self.partitions[*index].1.bytes));
         for index in indices {
             if !self.disks.needs_relief(from) || self.is_spent() {
-                return self.disks.needs_relief(from);
+                return true;
             }
             let (place, partition) = self.partitions[index];
             let helps =
@@ -180,7 +180,7 @@ impl<'a> Chooser<'a> {
             let used = format!("{} % are used", load.used * 100 / load.total.max(1));
             self.stuck.push(Line::new(Kind::Stuck, reason, used));
         }
-        false
+        self.disks.is_settling(from)
     }
 
     /// Gives a broker replicas of those with the most. Returns whether there are any to give, now or later.

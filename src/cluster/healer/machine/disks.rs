@@ -65,6 +65,11 @@ impl Disks {
         self.stays_above(id, self.limit.saturating_sub(MARGIN_PERCENT))
     }
 
+    /// Whether replicas are leaving the disk, so that its next reports may say more.
+    pub(super) fn is_settling(&self, id: NodeId) -> bool {
+        self.disks.get(&id).is_some_and(|disk| disk.leaving > 0)
+    }
+
     fn stays_above(&self, id: NodeId, percent: u64) -> bool {
         let disk = self.disks.get(&id);
         disk.is_some_and(|disk| disk.exceeds(disk.used.saturating_sub(disk.leaving), percent))

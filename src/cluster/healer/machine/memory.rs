@@ -8,8 +8,6 @@ use crate::types::{Millis, NodeId, TopicPartition};
 const KEPT_MS: Millis = 24 * 3_600_000;
 /// How long a partition stays as it is after a person has cancelled its move, or the controller has refused it.
 const REST_MS: Millis = 600_000;
-/// How long the reports of disks may lag behind a move: a broker deletes a replica's files after a delay.
-const LAG_MS: Millis = 180_000;
 
 /// A move that has ended.
 #[derive(Clone, Copy, Debug)]
@@ -58,11 +56,11 @@ impl Memory {
         self.of(place).iter().any(|past| past.left == id)
     }
 
-    /// The moves that the reports of disks may not show yet, with their sources and targets.
-    pub(super) fn latest(&self, now: Millis) -> Vec<(&TopicPartition, NodeId, NodeId)> {
+    /// The moves that have ended after `since`, with their sources and targets.
+    pub(super) fn latest(&self, since: Millis) -> Vec<(&TopicPartition, NodeId, NodeId)> {
         let mut latest: Vec<(&TopicPartition, NodeId, NodeId)> = Vec::new();
         for (place, moves) in &self.past {
-            let recent = moves.iter().filter(|past| now - past.at < LAG_MS);
+            let recent = moves.iter().filter(|past| past.at > since);
             latest.extend(recent.filter_map(|past| Some((place, past.left, past.reached?))));
         }
         latest

@@ -87,7 +87,7 @@ impl Healer {
         let (mut step, mut disks) = (Step::default(), Disks::new(view, settings));
         let mut moves = self.follow(view, &disks, &mut step);
         let running = moves.iter().map(|one| (&one.place, one.from, one.to));
-        for (place, from, to) in running.chain(self.memory.latest(now)) {
+        for (place, from, to) in running.chain(self.memory.latest(now - settings.lag_ms)) {
             disks.add(view, place, from, to);
         }
         let looks = settings.level != Level::Off && view.layout.brokers.len() > 1;
@@ -217,7 +217,9 @@ impl Healer {
         self.relieving.extend(ids.filter(|id| disks.stays_full(*id)));
         self.relieving
             .extend(running.iter().filter(|one| one.cause == Cause::Disk).map(|one| one.from));
-        self.relieving.retain(|id| view.layout.serves(*id) && disks.needs_relief(*id));
+        self.relieving.retain(|id| {
+            view.layout.serves(*id) && (disks.needs_relief(*id) || disks.is_settling(*id))
+        });
         let (traffic, now) = (Traffic::new(view), self.now);
         let is_uneven = running.is_empty() && traffic.is_uneven(settings);
         self.uneven_since = is_uneven.then_some(self.uneven_since.unwrap_or(now));
