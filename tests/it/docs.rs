@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use crate::tidy::{crates, modules};
 
-const PAGES: [&str; 19] = [
+const PAGES: [&str; 20] = [
     "README.md",
     "CONTRIBUTING.md",
     "ARCHITECTURE.md",
@@ -15,6 +15,7 @@ const PAGES: [&str; 19] = [
     "docs/development.md",
     "docs/differences.md",
     "docs/diskless.md",
+    "docs/healer.md",
     "docs/http.md",
     "docs/install.md",
     "docs/metrics.md",

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::layout::{Broker, Layout, Partition};
 use super::{Plan, Wish, plan};
-use crate::cli::own::brokers::layout::{Broker, Layout, Partition};
 use crate::random::Random;
 use crate::types::{NodeId, TopicPartition};
 
