@@ -1,6 +1,6 @@
 //! Connections to other processes: TLS, logins, HTTP, and the client of Kafka's protocol.
 
-use vltava_protocol::{clock, der, encoding, error, java, random, types, wire};
+use vltava_protocol::{clock, der, encoding, error, java, random, re2, types, wire};
 use vltava_runtime::{blocking, config, host_name, logging};
 
 // Certificates, keys and settings of TLS.

@@ -7,6 +7,7 @@ mod docs;
 mod encryption;
 mod failover;
 mod live;
+mod mirrors;
 mod operations;
 mod producing;
 mod reassignment;

@@ -47,6 +47,8 @@ pub mod features;
 pub mod image;
 // Builds images from committed records.
 pub mod loader;
+// Cluster mirrors: their links, and the states of their topics.
+pub mod mirrors;
 // Copies of the settings that Kafka would drop.
 pub mod own_settings;
 // Client quotas, as data.

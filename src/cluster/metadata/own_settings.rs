@@ -69,7 +69,9 @@ pub fn record(name: String, value: Option<String>) -> ConfigRecord {
 pub(super) fn is_copy(record: &ConfigRecord) -> bool {
     record.resource_type == ResourceType::BROKER.0
         && record.resource_name.is_empty()
-        && [TOPIC, GROUP].iter().any(|prefix| record.name.starts_with(prefix))
+        && [TOPIC, GROUP, super::mirrors::MIRROR]
+            .iter()
+            .any(|prefix| record.name.starts_with(prefix))
 }
 
 /// The setting that the copy `name` stands for, if the image lacks it.

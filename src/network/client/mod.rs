@@ -21,6 +21,7 @@ mod controllers;
 mod failure;
 pub mod identity;
 pub mod meter;
+pub mod mirrors;
 pub mod offsets;
 pub mod partitioner;
 pub mod pool;

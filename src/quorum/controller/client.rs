@@ -34,6 +34,9 @@ use crate::wire::messages::broker_registration::BrokerRegistrationRequest;
 use crate::wire::messages::controller_registration::ControllerRegistrationRequest;
 use crate::wire::messages::create_topics::{CreateTopicsRequest, CreateTopicsResponse};
 use crate::wire::messages::envelope::EnvelopeRequest;
+use crate::wire::messages::incremental_alter_configs::{
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
+};
 use crate::wire::stored::principal::DefaultPrincipalData;
 
 /// The pause between two attempts while there is no active controller.
@@ -93,6 +96,13 @@ impl NodeRequest for CreateTopicsRequest {
     /// The response has no code of its own: a standby gives every topic the same one.
     fn error_code(response: &CreateTopicsResponse) -> i16 {
         response.topics.first().map_or(0, |topic| topic.error_code)
+    }
+}
+
+impl NodeRequest for IncrementalAlterConfigsRequest {
+    /// For the reports of mirrors. A standby gives every resource the same code.
+    fn error_code(response: &IncrementalAlterConfigsResponse) -> i16 {
+        response.responses.first().map_or(0, |resource| resource.error_code)
     }
 }
 

@@ -3,12 +3,12 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use crate::metadata::Image;
 use crate::metadata::configs::ResourceType;
 use crate::metadata::own_settings::{
     self, ENCRYPTION_KEY, FORMER_ENCRYPTION_KEY, GROUP_KEYS, NO_MASTER_KEY, TOPIC_KEYS, of_group,
     of_topic,
 };
+use crate::metadata::{Image, mirrors};
 use crate::raft::events::VersionedRecord;
 use crate::types::TopicId;
 use crate::wire::stored::metadata::{ConfigRecord, MetadataRecord};
@@ -47,6 +47,9 @@ pub(super) fn with_copies(
                 .into_iter()
                 .chain(TOPIC_KEYS)
                 .map(|key| (of_topic(key, topic.topic_id), None))
+                .chain(
+                    mirrors::keys_of_topic(image, topic.topic_id).into_iter().map(|it| (it, None)),
+                )
                 .collect(),
             MetadataRecord::Config(config) => changes_by(image, &created, config, deletes_by_name),
             _ => Vec::new(),
@@ -90,8 +93,9 @@ fn changes_by(
 
 /// The records that make the copies agree with the settings, after controllers have led that do not know of them.
 pub(super) fn catch_up(image: &Image) -> Vec<VersionedRecord> {
-    let present = image.configs.copies();
-    let mut wanted: BTreeMap<_, _> = present.keys().map(|name| (name.clone(), None)).collect();
+    // The entries of mirrors are no copies of anything.
+    let present = image.configs.copies().keys().filter(|name| !name.starts_with(mirrors::MIRROR));
+    let mut wanted: BTreeMap<_, _> = present.map(|name| (name.clone(), None)).collect();
     for topic in image.topics.iter() {
         let own = image.configs.value(ResourceType::TOPIC, &topic.name, ENCRYPTION_KEY);
         let former = || own_settings::former_master_key(image, &topic.name);

@@ -249,8 +249,7 @@ impl Machine {
                 scram::alter(self.image(), request).map(Reply::AlterUserScramCredentials)
             }
             Request::IncrementalAlterConfigs(request) => {
-                configs::incremental_alter(self.image(), &self.config, request, direct)
-                    .map(Reply::IncrementalAlterConfigs)
+                self.alter_settings(request, direct, permits).map(Reply::IncrementalAlterConfigs)
             }
             Request::AlterConfigs(request) => {
                 configs::alter(self.image(), &self.config, request, direct).map(Reply::AlterConfigs)

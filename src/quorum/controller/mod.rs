@@ -84,6 +84,7 @@ mod heartbeats;
 mod index;
 mod leaders;
 mod lookups;
+mod mirrors;
 mod producer_ids;
 mod quotas;
 mod reassign;

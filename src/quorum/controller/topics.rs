@@ -110,7 +110,9 @@ impl Machine {
         let mut records = Vec::new();
         for topic in request.topics.iter().filter(|topic| !duplicates.contains(topic.name.as_str()))
         {
-            let result = self.grow(topic, permits).map(|new| records.extend(new));
+            let allowed = super::mirrors::check_growth(self.image(), &topic.name);
+            let result =
+                allowed.and_then(|()| self.grow(topic, permits)).map(|new| records.extend(new));
             results.push(grown(&topic.name, &result));
         }
         if request.validate_only {
@@ -130,7 +132,7 @@ impl Machine {
     }
 
     /// The records of one topic's new partitions. They get as many replicas as its first partition.
-    fn grow(
+    pub(super) fn grow(
         &mut self,
         topic: &CreatePartitionsTopic,
         permits: Permits<'_>,

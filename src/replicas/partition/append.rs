@@ -10,10 +10,15 @@ use std::pin::Pin;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
-use crate::error::ApiError;
+use crate::error::{ApiError, ErrorCode};
 pub use crate::log::append::Appended;
 pub use crate::log::producers::{Beginning, Origin, Voucher};
-use crate::types::{LeaderEpoch, NONE};
+use crate::types::{LeaderEpoch, NONE, Offset};
+use crate::wire::records::split;
+
+/// The reason why a mirrored topic refuses a change of its log.
+pub const MIRRORED: &str =
+    "The topic is mirrored from another cluster, and is read-only until its mirror is stopped.";
 
 /// The replicas that must have an append before it is answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,6 +97,25 @@ impl Append {
     /// An append by a coordinator to its own partition.
     pub(crate) fn from_coordinator(records: Bytes, reply: oneshot::Sender<AppendResult>) -> Self {
         Self { origin: Origin::Coordinator, ..Self::from_client(records, reply) }
+    }
+
+    /// Answers for a mirrored partition, whose log runs from `log_start_offset` to `end`. A marker counts as written:
+    /// the source decides about the transactions in this log, and a coordinator would repeat it for ever.
+    pub(super) fn turn_away(self, end: Offset, log_start_offset: Offset) {
+        let first = split(&self.records).next().and_then(Result::ok);
+        if !first.is_some_and(|batch| batch.header().is_control()) {
+            return self.refuse(ApiError::new(ErrorCode::PolicyViolation, MIRRORED));
+        }
+        let (base_offset, last_offset) = (end - 1, end - 1);
+        let appended = Appended {
+            base_offset,
+            last_offset,
+            append_time: -1,
+            log_start_offset,
+            duplicate: true,
+        };
+        // An error means that the caller is gone.
+        let _ = self.reply.send(Ok(appended));
     }
 
     /// Answers with an error.

@@ -7,7 +7,7 @@ use super::manager_actor::PartitionManager;
 use super::replica::Replica;
 use super::settings::ReplicaSettings;
 use crate::config::Config;
-use crate::metadata::{Image, own_settings};
+use crate::metadata::{Image, mirrors, own_settings};
 
 impl PartitionManager {
     /// The settings of the topic `topic`.
@@ -20,7 +20,7 @@ impl PartitionManager {
         if settings.log.tier.is_some() && self.spec.table.tier().is_none() {
             self.settings.warn_of_missing_tier(topic);
         }
-        settings
+        ReplicaSettings { is_mirrored: mirrors::is_mirrored(image, topic), ..settings }
     }
 
     /// Gives the replicas their new settings. There are few configurations beside topics, and they rarely change, so
@@ -28,7 +28,8 @@ impl PartitionManager {
     pub(super) fn apply_configs(&mut self, before: &Image, image: &Image) {
         let config = self.spec.config.load_full();
         let broker_changed = !Arc::ptr_eq(&config, &self.config);
-        if !broker_changed && image.configs.is_same(&before.configs) {
+        let same_mirrors = image.configs.copies().ptr_eq(before.configs.copies());
+        if !broker_changed && same_mirrors && image.configs.is_same(&before.configs) {
             return;
         }
         self.config = config;
@@ -49,7 +50,9 @@ impl PartitionManager {
         let stays = |replica: &Arc<Replica>| image.topics.by_id(replica.id.topic_id).is_some();
         for replica in self.spec.table.all().into_iter().filter(stays) {
             let topic = &replica.name.topic;
-            if broker_changed || !same(topic) || !same_former_key(topic) {
+            let same_mirror = same_mirrors
+                || replica.settings().is_mirrored == mirrors::is_mirrored(image, topic);
+            if broker_changed || !same(topic) || !same_former_key(topic) || !same_mirror {
                 let settings =
                     settings.entry(topic.clone()).or_insert_with(|| self.settings_of(image, topic));
                 self.configure(&replica, settings.clone());

@@ -101,8 +101,23 @@ impl Replica {
     /// than an offset that consumers have seen from the last leader (KIP-207).
     pub fn knows_committed(&self) -> bool {
         let (view, epoch) = (self.shared_view(), self.leader_epoch());
+        if self.settings().is_mirrored && !self.is_alone() {
+            // Its epoch has no records, and so seems to begin at the log's end, wherever that is by now.
+            let start = self.machine.lock().epoch_start(epoch);
+            return start.unwrap_or_else(|| view.log_end_offset()) <= view.high_watermark();
+        }
         let own = view.latest_epoch().filter(|latest| latest.epoch == epoch);
         own.is_none_or(|own| own.start_offset <= view.high_watermark())
+    }
+
+    /// The followers that have not shown in `leader_epoch` that they have nothing but records of a log that ends at
+    /// `end`. None unless this node leads in that epoch.
+    pub fn unmatched_followers(
+        &self,
+        leader_epoch: LeaderEpoch,
+        end: Offset,
+    ) -> Option<Vec<NodeId>> {
+        self.machine.lock().unmatched(leader_epoch, end)
     }
 
     /// Whether as many replicas are in sync as `min.insync.replicas` asks for.

@@ -436,6 +436,17 @@ impl Machine {
         self.isr.len() > 1
     }
 
+    /// The end of the log when this node began to lead in `epoch`.
+    pub(super) fn epoch_start(&self, epoch: LeaderEpoch) -> Option<Offset> {
+        self.begun.filter(|_| self.leader_epoch == epoch).map(|begun| begun.epoch_start)
+    }
+
+    /// The followers without a fetch in `epoch` from within a log that ends at `end`; none in another epoch.
+    pub(super) fn unmatched(&self, epoch: LeaderEpoch, end: Offset) -> Option<Vec<NodeId>> {
+        let others = self.followers.iter().filter(|it| !(0..=end).contains(&it.log_end));
+        (self.leader_epoch == epoch).then(|| others.map(|follower| follower.id).collect())
+    }
+
     /// Whether another replica in sync has fetched since this time. Those that are gone leave the in-sync set soon.
     pub(super) fn hears_others(&mut self, since: Millis) -> bool {
         // Otherwise silent replicas would stay in the set while nothing is written.

@@ -24,6 +24,8 @@ pub struct ReplicaSettings {
     pub log: Arc<LogSettings>,
     /// The limits for replication.
     pub replication: Limits,
+    /// Whether its records come from another cluster, so that it refuses all others.
+    pub is_mirrored: bool,
 }
 
 impl ReplicaSettings {
@@ -34,7 +36,7 @@ impl ReplicaSettings {
             isr_min: usize::try_from(config.min_insync_replicas).unwrap_or(1),
             lag_max_ms: broker.replica_lag_time_max_ms(),
         };
-        Self { config, log, replication }
+        Self { config, log, replication, is_mirrored: false }
     }
 
     /// The same with the master key that the topic had, if its setting is missing now; or with plain records, if

@@ -44,7 +44,7 @@ pub struct Outline {
 
 /// See the module.
 #[derive(Debug, Default)]
-pub(super) struct Session {
+pub struct Session {
     id: i32,
     /// The epoch of the next request; 0 for a full one.
     epoch: i32,
@@ -65,7 +65,7 @@ impl Session {
 
     /// The next request. `wanted` has all partitions to fetch if the session is full, otherwise all that may have
     /// changed, with none for those that are not to be fetched.
-    pub(super) fn next(
+    pub fn next(
         &mut self,
         wanted: impl Iterator<Item = (TopicIdPartition, Option<Asked>)>,
     ) -> Outline {
@@ -92,7 +92,7 @@ impl Session {
     }
 
     /// The leader has answered the request.
-    pub(super) fn answered(&mut self, session_id: i32) {
+    pub fn answered(&mut self, session_id: i32) {
         // Without a session the leader remembers nothing, and each request is a full one.
         self.id = session_id;
         self.epoch = match (session_id, self.epoch) {
@@ -103,7 +103,7 @@ impl Session {
     }
 
     /// The leader has refused the request, or has not answered. The next one ends this session, if it still exists.
-    pub(super) fn failed(&mut self, code: Option<ErrorCode>) {
+    pub fn failed(&mut self, code: Option<ErrorCode>) {
         self.epoch = 0;
         if code == Some(ErrorCode::FetchSessionIdNotFound) {
             self.id = 0;

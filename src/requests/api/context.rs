@@ -17,6 +17,7 @@ use tokio::time::Instant;
 
 use super::authentication::Authentication;
 use super::fetch_session::FetchSessions;
+use super::mirrors::Mirrors;
 use super::producer_ids::ProducerIds;
 use super::schemas::Store;
 use super::share_session::ShareSessions;
@@ -312,6 +313,8 @@ pub struct Context {
     pub telemetry: Option<Arc<Telemetry>>,
     /// This broker's copy of the schema registry.
     pub schemas: Store,
+    /// The progress of the mirrored partitions that this broker leads.
+    pub mirrors: Mirrors,
 }
 
 impl Context {

@@ -63,6 +63,7 @@ pub mod fetch_session;
 mod forward;
 mod isolation;
 mod latest_offsets;
+pub mod mirrors;
 mod permissions;
 pub(crate) mod producer_ids;
 mod quorum;

@@ -22,6 +22,8 @@ use super::tiering::{Opened, TieringParts};
 use super::{connections, io_threads, opening, share_state, wiring};
 use crate::api::authorize;
 use crate::api::context::{Context, ListenerKind};
+use crate::api::mirrors::Mirrors;
+use crate::api::mirrors::actor::MirrorsActor;
 use crate::api::schemas;
 use crate::audit::Audit;
 use crate::audit::actor::{AuditSpec, AuditWriter};
@@ -403,6 +405,14 @@ impl NodeParts {
         Child::new(name, 16, &Handle::default(), move |watch| AuditWriter::new(spec.clone(), watch))
     }
 
+    pub(super) fn mirrors_child(self: &Arc<Self>, name: &str) -> Child {
+        let context = self.context.clone();
+        let thread = self.threads.last().expect("a node has a thread for connections").clone();
+        Child::on_arbiter(name, thread, 16, &Handle::default(), move |watch| {
+            MirrorsActor::new(context.clone(), watch)
+        })
+    }
+
     pub(super) fn lifecycle_child(self: &Arc<Self>, name: &str) -> Child {
         let spec: LifecycleSpec = wiring::lifecycle_spec(self);
         Child::new(name, MAILBOX, &self.lifecycle, move |watch| {
@@ -496,6 +506,7 @@ fn context(
             leader_quota: Default::default(),
             telemetry: wiring::telemetry(config),
             schemas: schemas::Store::new(routes.brokers.clone()),
+            mirrors: Mirrors::new(routes.brokers.transport.clone()),
             config: current,
             image,
             quorum,

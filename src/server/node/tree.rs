@@ -154,6 +154,7 @@ fn broker(_: &Shape<'_>) -> Vec<Entry> {
                 added("<leader>-<n>", SHARD_RESTARTS, "replication: copies one leader's records"),
             ]
         }),
+        actor("mirrors", "api: copies topics from other clusters", NodeParts::mirrors_child),
         actor("in-sync", "broker: tells which replicas are in sync", NodeParts::in_sync_child),
         supervisor("groups", "", 10, |_| {
             vec![

@@ -95,6 +95,13 @@ impl Log {
                 );
                 return Err(ApiError::new(ErrorCode::OffsetOutOfRange, text).into());
             }
+            if first.is_none() && (0..self.latest_epoch).contains(&header.partition_leader_epoch) {
+                // The leader of a mirror has a higher epoch than its batches. It may have noted it without records.
+                let (before, end) = (self.view.epochs(), self.log_end_offset());
+                if self.change_epochs(|epochs| epochs.truncate_from_end(end)) {
+                    self.store_epochs().inspect_err(|_| self.change_epochs(|it| *it = before))?;
+                }
+            }
             self.make_room(&header, now)?;
             self.assign_epoch(header.partition_leader_epoch, header.base_offset)?;
             if header.has_producer_id() {

@@ -93,7 +93,9 @@ fn decide_each<C>(
     for &(kind, name, configs) in &named {
         let target = Target::new(image, config, is_direct, kind, name);
         let result = match times[&(kind, name)] {
-            1 => changes(&target, configs).and_then(|changes| target.decide(changes)),
+            1 => changes(&target, configs)
+                .and_then(|changes| target.decide(changes))
+                .and_then(|records| super::mirrors::check_settings(image, records)),
             _ => Err(invalid_request("Each resource must appear at most once.")),
         };
         let (code, message) = code_and_message(&result.as_ref().map(|_| ()).map_err(Clone::clone));

@@ -8,6 +8,7 @@ mod controllers;
 mod delegation_tokens;
 mod eligible;
 mod histories;
+mod mirrors;
 mod reassign;
 mod replicas;
 mod scripts;

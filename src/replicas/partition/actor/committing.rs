@@ -109,6 +109,17 @@ impl PartitionActor {
         self.check_log(ctx);
     }
 
+    /// Takes the whole log of a mirrored partition's leader as written. Its records do not come through the inbox.
+    pub(in crate::partition) fn publish_mirrored(&mut self, ctx: &mut Context<Self>) {
+        let State::Open(log) = &self.state else { return };
+        let (leads, epoch) = log.view().leadership();
+        if leads && !log.is_failed() && self.spec.replica.settings().is_mirrored {
+            self.uncommitted.enter(epoch, log);
+            let (end, truncations) = (log.log_end_offset(), log.truncations());
+            self.publish(Written { answers: Vec::new(), end, truncations }, ctx);
+        }
+    }
+
     /// Moves the high watermark as far as possible.
     pub(in crate::partition) fn commit(&mut self) {
         let replica = &self.spec.replica;

@@ -204,6 +204,7 @@ impl PartitionActor {
         let (replica, (leads, epoch)) = (&self.spec.replica, log.view().leadership());
         self.uncommitted.enter(epoch, log);
         let has_enough = replica.has_enough_in_sync();
+        let is_mirrored = replica.settings().is_mirrored;
         for append in appends {
             // At this time, because the leadership may have changed while the append waited.
             let checked = replica.check_leader(append.leader_epoch);
@@ -211,6 +212,10 @@ impl PartitionActor {
                 checked.and(leads.then_some(()).ok_or(ErrorCode::NotLeaderOrFollower))
             {
                 append.refuse(code);
+                continue;
+            }
+            if is_mirrored {
+                append.turn_away(log.log_end_offset(), log.log_start_offset());
                 continue;
             }
             if append.acks == Acks::All && !has_enough {
@@ -324,6 +329,7 @@ impl Handler<WithLog> for PartitionActor {
             State::Failed(code) => work(Err(*code)),
             State::AtRest => work(Err(ErrorCode::NotLeaderOrFollower)),
         }
+        self.publish_mirrored(ctx);
         self.check_log(ctx);
     }
 }

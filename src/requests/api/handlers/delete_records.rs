@@ -84,7 +84,7 @@ async fn delete(call: &Call, id: TopicIdPartition, offset: Offset) -> Result<Del
     let replica = call.context.replica(&id)?;
     replica.check_leader(NONE)?;
     let config = &replica.settings().config;
-    if config.compact && !config.delete {
+    if (config.compact && !config.delete) || replica.settings().is_mirrored {
         return Err(ErrorCode::PolicyViolation);
     }
     let high_watermark = replica.view().await?.high_watermark();

@@ -13,6 +13,7 @@ use std::collections::HashSet;
 use crate::api::config_changes::{check_granted, current_config, meant};
 use crate::api::context::Call;
 use crate::api::{dedup, permissions};
+use crate::client::mirrors::is_of_mirrors;
 use crate::config::Config;
 use crate::config::describe::{self, Entry};
 use crate::config::dynamic::Settings;
@@ -33,6 +34,9 @@ use crate::wire::messages::describe_configs::{
 const UNSET_MAX: usize = 2_000;
 
 pub(crate) async fn handle(call: Call, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
+    if request.resources.iter().any(|resource| is_of_mirrors(resource.resource_type)) {
+        return Box::pin(crate::api::mirrors::requests::describe(&call, request)).await;
+    }
     let image = call.context.image();
     let config = current_config(&call.context, &image);
     let mut request = request;

@@ -11,6 +11,7 @@ use crate::api::context::Call;
 use crate::api::forward;
 use crate::api::permissions;
 use crate::api::schemas::topic::check_policy;
+use crate::client::mirrors::is_of_mirrors;
 use crate::config::Config;
 use crate::config::dynamic::Operation;
 use crate::error::ApiError;
@@ -33,6 +34,9 @@ pub(crate) async fn handle(
     call: Call,
     request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
+    if request.resources.iter().any(|resource| is_of_mirrors(resource.resource_type)) {
+        return Box::pin(crate::api::mirrors::requests::alter(&call, request)).await;
+    }
     let image = call.context.image();
     let config = config_changes::current_config(&call.context, &image);
     let resources = &request.resources;

@@ -325,6 +325,11 @@ fn try_start(
         return Err(refused(None, ErrorCode::InvalidTopicException));
     }
     replica.check_leader(NONE).map_err(|code| refused(Some(&replica), code))?;
+    if replica.settings().is_mirrored {
+        let (_, rejected) = refused(None, ErrorCode::PolicyViolation);
+        let message = crate::partition::append::MIRRORED.to_owned();
+        return Err((None, Rejected { message, ..rejected }));
+    }
     if terms.acks == -1 && !replica.has_enough_in_sync() {
         return Err(refused(Some(&replica), ErrorCode::NotEnoughReplicas));
     }

@@ -9,6 +9,7 @@ mod groups;
 mod lags;
 mod mailboxes;
 mod metadata;
+mod mirrors;
 mod process;
 mod quorum;
 mod replicas;
@@ -53,6 +54,7 @@ pub(super) fn install(metrics: &Metrics, parts: &Arc<NodeParts>) {
     metrics.on_scrape(reading(parts, |parts| parts.registry().families()));
     metrics
         .on_scrape(reading(parts, |parts| share_partitions::page(&parts.context.share_partitions)));
+    metrics.on_scrape(reading(parts, |parts| mirrors::page(&parts.context)));
     coordinators(metrics, parts);
     mailboxes::install(metrics, parts);
 }

@@ -148,6 +148,14 @@ pub(super) fn of_cluster(facts: &Facts, known: &Settings, findings: &mut Finding
         let cause = "Kafka cannot read encrypted records, and would store new ones in clear";
         findings.obstacle("encryption", format!("topic {}", some(topics)), cause, DECRYPT);
     }
+    if !facts.mirrored.is_empty() {
+        findings.obstacle(
+            "mirror",
+            format!("topic {}", some(facts.mirrored.iter().collect::<Vec<_>>())),
+            "Kafka has no cluster mirrors: it would copy nothing, and accept writes",
+            "stop the mirror of each topic",
+        );
+    }
     validated_topics(facts, findings);
     for key in GROUP_KEYS {
         let groups: Vec<_> = facts

@@ -9,6 +9,7 @@ use super::super::{PATIENCE, Way};
 use super::metadata::Stored;
 use crate::cli::own::brokers::layout::Layout;
 use crate::cli::own::cluster_status;
+use crate::client::mirrors::state::Phase;
 use crate::client::{self, ClientError, Cluster, Connection, Route, Security};
 use crate::config::Config;
 use crate::metadata::Image;
@@ -57,6 +58,8 @@ pub(crate) struct Facts {
     pub(crate) is_migrating: bool,
     pub(crate) topics: BTreeMap<String, Settings>,
     pub(crate) groups: BTreeMap<String, Settings>,
+    /// The topics whose mirrors are not stopped.
+    pub(crate) mirrored: BTreeSet<String>,
     /// The dynamic settings of each broker, and under `None` those of all.
     pub(crate) dynamic: BTreeMap<Option<NodeId>, Settings>,
     /// The settings in each broker's file, and those that it has by default.
@@ -109,6 +112,9 @@ impl Facts {
             ..Self::default()
         };
         for topic in image.topics.iter() {
+            if crate::metadata::mirrors::is_mirrored(image, &topic.name) {
+                facts.mirrored.insert(topic.name.to_string());
+            }
             if let Some(key) = former_master_key(image, &topic.name) {
                 let settings = facts.topics.entry(topic.name.to_string()).or_default();
                 settings.entry(ENCRYPTION_KEY.to_owned()).or_insert_with(|| key.to_owned());
@@ -160,6 +166,17 @@ pub(crate) async fn visit(
     let asked = ask(&mut cluster, facts).await;
     let has_answered = asked.is_ok();
     facts.note("the cluster", asked);
+    if has_answered && way != Way::In {
+        match client::mirrors::stored(&mut cluster, None).await {
+            Ok(all) => {
+                let live = all.into_iter().filter(|one| one.mirror.phase != Phase::Stopped);
+                facts.mirrored = live.map(|one| one.topic).collect();
+            }
+            // A broker of Kafka has answered. The metadata log tells as much.
+            Err(ClientError::Unsupported(_)) => {}
+            Err(error) => facts.note("the cluster mirrors", Err(error)),
+        }
+    }
     if has_answered {
         let seen = cluster_status::look(&mut cluster).await;
         let outcome = seen.map(|seen| facts.layout = Some(Layout::from(&seen)));

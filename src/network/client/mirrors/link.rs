@@ -1,0 +1,161 @@
+//! A link: the way to another cluster, and the rules for all that is mirrored from it. Values only.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use crate::re2;
+
+/// The addresses of the source.
+pub const BOOTSTRAP: &str = "bootstrap.servers";
+/// The protection of connections to the source.
+pub const PROTOCOL: &str = "security.protocol";
+/// The bytes per second that each broker fetches over the link.
+pub const THROTTLE: &str = "mirror.throttle.bytes.per.second";
+/// The time between two looks at the source's leaders and partitions.
+pub const REFRESH_MS: &str = "mirror.metadata.refresh.interval.ms";
+/// The time between two copies of settings, ACLs and offsets.
+pub const SYNC_MS: &str = "mirror.sync.interval.ms";
+
+/// The settings that are numbers, each with its least value and its default.
+const NUMBERS: [(&str, i64, i64); 3] =
+    [(THROTTLE, 1, i64::MAX), (REFRESH_MS, 100, 30_000), (SYNC_MS, 100, 30_000)];
+/// The settings that are lists of regular expressions.
+const FILTERS: [&str; 6] = [
+    "mirror.topics.include",
+    "mirror.topics.exclude",
+    "mirror.groups.include",
+    "mirror.groups.exclude",
+    "mirror.acls.include",
+    "mirror.acls.exclude",
+];
+const PROTOCOLS: [&str; 4] = ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
+/// The ends of those names of TLS and SASL whose values may be shown. All others count as secrets.
+const OPEN_ENDS: [&str; 7] =
+    [".mechanism", ".location", ".type", ".algorithm", ".protocol", ".protocols", ".name"];
+const SETTINGS_MAX: usize = 100;
+const KEY_BYTES_MAX: usize = 200;
+/// The longest value that a metadata record can have.
+const VALUE_BYTES_MAX: usize = 32_767;
+
+/// See the module.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Link {
+    /// Its name, by the rules for names of topics.
+    pub name: String,
+    /// Its settings. In a description, the values of secrets are empty.
+    pub settings: BTreeMap<String, String>,
+}
+
+impl fmt::Debug for Link {
+    /// Without the settings, which have secrets.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Link({})", self.name)
+    }
+}
+
+fn is_of_security(key: &str) -> bool {
+    key.starts_with("ssl.") || key.starts_with("sasl.")
+}
+
+/// Whether the value of a link's setting is never shown.
+pub fn is_secret(key: &str) -> bool {
+    is_of_security(key) && !OPEN_ENDS.iter().any(|end| key.ends_with(end))
+}
+
+/// The parts of a list with commas.
+fn items(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',').map(str::trim).filter(|item| !item.is_empty())
+}
+
+impl Link {
+    /// One setting.
+    pub fn get(&self, key: &str) -> Option<&str> {
+        self.settings.get(key).map(String::as_str)
+    }
+
+    /// [`THROTTLE`], [`REFRESH_MS`] or [`SYNC_MS`], or its default.
+    pub fn number(&self, key: &str) -> i64 {
+        let known = NUMBERS.iter().find(|(name, ..)| *name == key);
+        let Some(&(_, least, default)) = known else { return 0 };
+        self.get(key).and_then(|value| value.trim().parse().ok()).unwrap_or(default).max(least)
+    }
+
+    /// The value of [`PROTOCOL`], in capitals.
+    pub fn protocol(&self) -> String {
+        self.get(PROTOCOL).unwrap_or(PROTOCOLS[0]).trim().to_ascii_uppercase()
+    }
+
+    /// Checks the settings without reading a file. The error has no secret.
+    pub fn check(&self) -> Result<(), String> {
+        if self.settings.len() > SETTINGS_MAX {
+            return Err(format!("A cluster mirror has at most {SETTINGS_MAX} settings."));
+        }
+        let servers = self.get(BOOTSTRAP).unwrap_or_default();
+        let is_address = |address: &str| {
+            let parts = address.rsplit_once(':');
+            parts.is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok())
+        };
+        if items(servers).next().is_none() || !items(servers).all(is_address) {
+            return Err(format!("{BOOTSTRAP} must be a list of host:port."));
+        }
+        if !PROTOCOLS.contains(&self.protocol().as_str()) {
+            return Err(format!("{PROTOCOL} must be one of {}.", PROTOCOLS.join(", ")));
+        }
+        self.settings.iter().try_for_each(|(key, value)| self.check_one(key, value))
+    }
+
+    fn check_one(&self, key: &str, value: &str) -> Result<(), String> {
+        if key.len() > KEY_BYTES_MAX || value.len() > VALUE_BYTES_MAX {
+            return Err("The name or the value of a setting is too long.".to_owned());
+        }
+        if let Some(&(_, least, _)) = NUMBERS.iter().find(|(name, ..)| *name == key) {
+            let is_valid = value.trim().parse::<i64>().is_ok_and(|number| number >= least);
+            return is_valid
+                .then_some(())
+                .ok_or(format!("{key} must be a number from {least} on."));
+        }
+        if FILTERS.contains(&key) {
+            let compiled = items(value).try_for_each(|item| re2::compile(item).map(drop));
+            return compiled.map_err(|why| format!("{key}: {why}"));
+        }
+        if is_of_security(key) && self.get(PROTOCOL).is_none() {
+            return Err(format!("{key} has no effect without {PROTOCOL}."));
+        }
+        match is_of_security(key) || [BOOTSTRAP, PROTOCOL].contains(&key) {
+            true => Ok(()),
+            false => Err(format!("A cluster mirror has no setting {key}.")),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn link(more: &[(&str, &str)]) -> Link {
+        let all = [(BOOTSTRAP, "a:1, b:2")].into_iter().chain(more.iter().copied());
+        let settings = all.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
+        Link { name: "east".to_owned(), settings }
+    }
+
+    #[test]
+    fn settings_are_checked_and_secrets_stay_hidden() {
+        let secured = link(&[(PROTOCOL, "sasl_ssl"), ("sasl.jaas.config", "hush")]);
+        assert_eq!(secured.check(), Ok(()));
+        assert_eq!(format!("{secured:?}"), "Link(east)");
+        assert!(is_secret("sasl.jaas.config") && is_secret("ssl.keystore.key"));
+        assert!(!is_secret("sasl.mechanism") && !is_secret(BOOTSTRAP));
+        let wrong = [
+            (BOOTSTRAP, "a"),
+            (PROTOCOL, "tls"),
+            (THROTTLE, "0"),
+            ("mirror.topics.include", "("),
+            ("sasl.jaas.config", "hush"),
+            ("acks", "1"),
+        ];
+        for setting in wrong {
+            assert!(!link(&[setting]).check().unwrap_err().contains("hush"));
+        }
+        assert_eq!(secured.number(REFRESH_MS), 30_000);
+    }
+}

@@ -1,0 +1,345 @@
+//! The state of mirrored topics and their partitions, and its text in metadata and in responses. Values only.
+//!
+//! A text has one `name=value` on each line. Unknown names are skipped, so that a later release can add some.
+
+use std::fmt::{Display, Write};
+use std::str::FromStr;
+
+use crate::types::{LeaderEpoch, Millis, NodeId, Offset, PartitionId, TopicId};
+
+/// The most aborted transactions that a stop lists for one partition.
+pub const ABORTED_LISTED_MAX: usize = 500;
+const REASON_CHARS_MAX: usize = 1_000;
+
+fn field<T: FromStr>(text: &str, name: &str) -> Option<T> {
+    text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('='))?.parse().ok()
+}
+
+fn put(text: &mut String, name: &str, value: Option<impl Display>) {
+    if let Some(value) = value {
+        // Writing to a string cannot fail.
+        let _ = writeln!(text, "{name}={}", value.to_string().replace(['\n', '\r'], " "));
+    }
+}
+
+fn shortened(reason: Option<&str>) -> Option<String> {
+    reason.map(|reason| reason.chars().take(REASON_CHARS_MAX).collect())
+}
+
+/// How far a mirrored topic has come. It refuses writes in all phases but the last.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Phase {
+    /// Records are copied.
+    #[default]
+    Mirroring,
+    /// Nothing is copied.
+    Paused,
+    /// A stop in order copies the last records. It can still be called off.
+    Draining,
+    /// The source is left behind: transactions are aborted, and its producers are forgotten.
+    Sealing,
+    /// An ordinary topic again.
+    Stopped,
+}
+
+impl Phase {
+    const NAMES: [(Self, &str); 5] = [
+        (Self::Mirroring, "mirroring"),
+        (Self::Paused, "paused"),
+        (Self::Draining, "draining"),
+        (Self::Sealing, "sealing"),
+        (Self::Stopped, "stopped"),
+    ];
+
+    /// The name in texts.
+    pub const fn name(self) -> &'static str {
+        Self::NAMES[self as usize].1
+    }
+}
+
+/// A topic that is mirrored, or was.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Mirror {
+    /// The name of its link.
+    pub link: String,
+    /// Its phase.
+    pub phase: Phase,
+    /// The id of the source's cluster.
+    pub source_cluster: String,
+    /// The topic's id at the source; zero if the source has no topic ids.
+    pub source_topic: TopicId,
+    /// Counts the starts in both directions, to tell the later of two stops.
+    pub generation: i64,
+    /// Whether the start may remove records that the topic had.
+    pub may_cut: bool,
+    /// Whether the source has confirmed that all records have arrived.
+    pub is_in_order: bool,
+}
+
+impl Mirror {
+    /// The text.
+    pub fn encode(&self) -> String {
+        let mut text = String::new();
+        put(&mut text, "link", Some(&self.link));
+        put(&mut text, "phase", Some(self.phase.name()));
+        put(&mut text, "source.cluster", Some(&self.source_cluster));
+        put(&mut text, "source.topic", Some(self.source_topic));
+        put(&mut text, "generation", Some(self.generation));
+        put(&mut text, "may.cut", Some(self.may_cut));
+        put(&mut text, "in.order", Some(self.is_in_order));
+        text
+    }
+
+    /// Reads a text. An unknown phase counts as a pause, in which nothing changes.
+    pub fn decode(text: &str) -> Option<Self> {
+        let name: String = field(text, "phase")?;
+        let known = Phase::NAMES.into_iter().find(|(_, known)| *known == name);
+        Some(Self {
+            link: field(text, "link")?,
+            phase: known.map_or(Phase::Paused, |(phase, _)| phase),
+            source_cluster: field(text, "source.cluster")?,
+            source_topic: field(text, "source.topic").unwrap_or_default(),
+            generation: field(text, "generation")?,
+            may_cut: field(text, "may.cut")?,
+            is_in_order: field(text, "in.order")?,
+        })
+    }
+}
+
+/// The end of a part of a log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Point {
+    /// The offset behind its last record.
+    pub offset: Offset,
+    /// The leader epoch of that record; −1 without records.
+    pub epoch: LeaderEpoch,
+}
+
+impl Point {
+    /// The end of a part without records.
+    pub const NOTHING: Self = Self { offset: 0, epoch: -1 };
+
+    fn read(text: &str, name: &str) -> Option<Self> {
+        let both: String = field(text, name)?;
+        let (offset, epoch) = both.split_once('@')?;
+        Some(Self { offset: offset.parse().ok()?, epoch: epoch.parse().ok()? })
+    }
+
+    fn text(self) -> String {
+        format!("{}@{}", self.offset, self.epoch)
+    }
+}
+
+/// The place at which a partition has left its source.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Stop {
+    /// The end of the mirrored records: its offset is the first that has not arrived.
+    pub at: Point,
+    /// Batches of this leader epoch and of later ones are this cluster's own.
+    pub own_epoch: LeaderEpoch,
+    /// The source's last known end; none if this leader has never reached the source.
+    pub source_end: Option<Offset>,
+    /// The producer id and the first offset of transactions that the stop aborts: at most [`ABORTED_LISTED_MAX`].
+    pub aborted: Vec<(i64, Offset)>,
+    /// The number of all these transactions.
+    pub aborted_count: usize,
+    /// Whether the markers of the stop are committed.
+    pub is_sealed: bool,
+}
+
+/// The part of a mirrored partition's state that is in the metadata.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Stored {
+    /// The part of its log that it may keep; none once all replicas have cut the rest.
+    pub keep: Option<Point>,
+    /// The reason why it has failed.
+    pub failure: Option<String>,
+    /// Its stop, from the time when it takes no more records.
+    pub stop: Option<Stop>,
+}
+
+impl Stored {
+    /// The text.
+    pub fn encode(&self) -> String {
+        let mut text = String::new();
+        put(&mut text, "keep", self.keep.map(Point::text));
+        put(&mut text, "failure", shortened(self.failure.as_deref()));
+        if let Some(stop) = &self.stop {
+            let listed = stop.aborted.iter().take(ABORTED_LISTED_MAX);
+            let listed: Vec<_> = listed.map(|(id, first)| format!("{id}@{first}")).collect();
+            put(&mut text, "stop", Some(stop.at.text()));
+            put(&mut text, "own.epoch", Some(stop.own_epoch));
+            put(&mut text, "stop.source.end", stop.source_end);
+            put(&mut text, "aborted", Some(listed.join(",")));
+            put(&mut text, "aborted.count", Some(stop.aborted_count));
+            put(&mut text, "sealed", Some(stop.is_sealed));
+        }
+        text
+    }
+
+    /// Reads a text.
+    pub fn decode(text: &str) -> Self {
+        let transaction = |both: &str| {
+            let (id, first) = both.split_once('@')?;
+            Some((id.parse().ok()?, first.parse().ok()?))
+        };
+        let stop = || {
+            let aborted: String = field(text, "aborted")?;
+            Some(Stop {
+                at: Point::read(text, "stop")?,
+                own_epoch: field(text, "own.epoch")?,
+                source_end: field(text, "stop.source.end"),
+                aborted: aborted.split(',').filter_map(transaction).collect(),
+                aborted_count: field(text, "aborted.count")?,
+                is_sealed: field(text, "sealed")?,
+            })
+        };
+        Self { keep: Point::read(text, "keep"), failure: field(text, "failure"), stop: stop() }
+    }
+}
+
+/// The state of a partition, by the names of KIP-1279.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum State {
+    /// Its replicas cut the records that the source does not share.
+    LogAlignment,
+    /// Its leader epoch must first rise above the source's.
+    EpochFencing,
+    /// It copies records.
+    Mirroring,
+    /// It waits to be resumed.
+    Paused,
+    /// It is on its way to [`State::Stopped`].
+    Stopping,
+    /// It accepts writes.
+    Stopped,
+    /// It waits to be recovered, or stopped at once.
+    Failed,
+}
+
+impl State {
+    /// The name in KIP-1279.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::LogAlignment => "LOG_ALIGNMENT",
+            Self::EpochFencing => "EPOCH_FENCING",
+            Self::Mirroring => "MIRRORING",
+            Self::Paused => "PAUSED",
+            Self::Stopping => "STOPPING",
+            Self::Stopped => "STOPPED",
+            Self::Failed => "FAILED",
+        }
+    }
+}
+
+/// A mirrored partition at one moment. Only its leader knows the optional parts.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Status {
+    /// Its number.
+    pub partition: PartitionId,
+    /// Its state in the metadata.
+    pub stored: Stored,
+    /// Its leader, if that has answered.
+    pub leader: Option<NodeId>,
+    /// Its high watermark.
+    pub end: Option<Offset>,
+    /// The source's high watermark at the last contact.
+    pub source_end: Option<Offset>,
+    /// The time since it last had all records of the source.
+    pub lag_ms: Option<Millis>,
+    /// The time of the source's last good answer, by the wall clock.
+    pub contact_at: Option<Millis>,
+    /// The reason why it does not get on. It tries again by itself.
+    pub problem: Option<String>,
+    /// Whether its leader epoch is not above the source's yet.
+    pub is_fencing: bool,
+    /// The bytes that this leader has mirrored.
+    pub bytes: u64,
+}
+
+impl Status {
+    /// Its state while its topic is in `phase`.
+    pub const fn state(&self, phase: Phase) -> State {
+        match phase {
+            Phase::Stopped => State::Stopped,
+            Phase::Sealing => State::Stopping,
+            _ if self.stored.failure.is_some() => State::Failed,
+            Phase::Draining => State::Stopping,
+            Phase::Paused => State::Paused,
+            Phase::Mirroring if self.stored.keep.is_some() => State::LogAlignment,
+            Phase::Mirroring if self.is_fencing => State::EpochFencing,
+            Phase::Mirroring => State::Mirroring,
+        }
+    }
+
+    /// The offsets that the source is known to have, and that are not committed here.
+    pub fn lag(&self) -> Option<i64> {
+        Some(self.source_end?.saturating_sub(self.end?).max(0))
+    }
+
+    /// The text, without the number.
+    pub fn encode(&self) -> String {
+        let mut text = self.stored.encode();
+        put(&mut text, "leader", self.leader);
+        put(&mut text, "end", self.end);
+        put(&mut text, "source.end", self.source_end);
+        put(&mut text, "lag.ms", self.lag_ms);
+        put(&mut text, "contact.at", self.contact_at);
+        put(&mut text, "problem", shortened(self.problem.as_deref()));
+        put(&mut text, "fencing", Some(self.is_fencing));
+        put(&mut text, "bytes", Some(self.bytes));
+        text
+    }
+
+    pub(super) fn decode(partition: PartitionId, text: &str) -> Self {
+        Self {
+            partition,
+            stored: Stored::decode(text),
+            leader: field(text, "leader"),
+            end: field(text, "end"),
+            source_end: field(text, "source.end"),
+            lag_ms: field(text, "lag.ms"),
+            contact_at: field(text, "contact.at"),
+            problem: field(text, "problem"),
+            is_fencing: field(text, "fencing").unwrap_or_default(),
+            bytes: field(text, "bytes").unwrap_or_default(),
+        }
+    }
+}
+
+/// A mirrored topic with its partitions, in their order.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Described {
+    /// Its name, which is the same in both clusters.
+    pub topic: String,
+    /// Its state.
+    pub mirror: Mirror,
+    /// Its partitions.
+    pub partitions: Vec<Status>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn states_survive_their_text() {
+        for (phase, _) in Phase::NAMES {
+            let mirror = Mirror { link: "east".to_owned(), phase, ..Mirror::default() };
+            assert_eq!(Mirror::decode(&mirror.encode()), Some(mirror));
+        }
+        let stop = Stop {
+            at: Point { offset: 7, epoch: 3 },
+            own_epoch: 14,
+            source_end: Some(9),
+            aborted: vec![(1, 2), (3, 4)],
+            aborted_count: 2,
+            is_sealed: true,
+        };
+        let stored = Stored { keep: Some(Point::NOTHING), failure: None, stop: Some(stop) };
+        let status = Status { partition: 2, stored, end: Some(7), ..Status::default() };
+        assert_eq!(Status::decode(2, &status.encode()), status);
+        let forged = Stored { failure: Some("a\nkeep=1@1".to_owned()), ..Stored::default() };
+        assert_eq!(Stored::decode(&forged.encode()).keep, None);
+    }
+}

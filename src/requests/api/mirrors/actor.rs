@@ -1,0 +1,93 @@
+//! The actor of a broker's mirrors: runs the tasks of each link, and replaces them when the link's settings change.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use actix::fut::wrap_future;
+use actix::{Actor, ActorContext, AsyncContext, Handler};
+use tokio::task::{AbortHandle, JoinSet};
+
+use super::{dispatching, settling, steward};
+use crate::api::context::Context;
+use crate::client::mirrors::link::Link;
+use crate::metadata::mirrors;
+use crate::supervision::{DeathWatch, Stop};
+
+/// See the module.
+pub struct MirrorsActor {
+    context: Arc<Context>,
+    _watch: DeathWatch,
+}
+
+impl MirrorsActor {
+    /// The actor of a broker.
+    pub fn new(context: Arc<Context>, watch: DeathWatch) -> Self {
+        Self { context, _watch: watch }
+    }
+}
+
+impl Actor for MirrorsActor {
+    type Context = actix::Context<Self>;
+
+    fn started(&mut self, ctx: &mut Self::Context) {
+        ctx.spawn(wrap_future::<_, Self>(run(self.context.clone())));
+    }
+}
+
+impl Handler<Stop> for MirrorsActor {
+    type Result = ();
+
+    fn handle(&mut self, _: Stop, ctx: &mut Self::Context) {
+        ctx.stop();
+    }
+}
+
+/// Waits for the end of a task, and passes its panic on, so that the supervisor starts the actor again.
+pub(super) async fn watch_over(tasks: &mut JoinSet<()>) {
+    match tasks.join_next().await {
+        Some(Err(error)) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+        Some(_) => {}
+        None => std::future::pending().await,
+    }
+}
+
+async fn run(context: Arc<Context>) {
+    let (mut shown, mut tasks) = (context.shown.subscribe(), JoinSet::new());
+    let mut running: BTreeMap<String, (Link, [AbortHandle; 2])> = BTreeMap::new();
+    tasks.spawn_local(settling::run(context.clone()));
+    loop {
+        follow(&context, &mut running, &mut tasks);
+        tokio::select! {
+            biased;
+            () = watch_over(&mut tasks) => {}
+            changed = shown.changed() => if changed.is_err() { return },
+        }
+    }
+}
+
+fn follow(
+    context: &Arc<Context>,
+    running: &mut BTreeMap<String, (Link, [AbortHandle; 2])>,
+    tasks: &mut JoinSet<()>,
+) {
+    let image = context.image();
+    let links = mirrors::links(&image);
+    running.retain(|_, (link, handles)| {
+        let stays = links.contains(link);
+        handles.iter().filter(|_| !stays).for_each(AbortHandle::abort);
+        stays
+    });
+    for link in links {
+        running.entry(link.name.clone()).or_insert_with(|| {
+            let handles = [
+                tasks.spawn_local(dispatching::run(context.clone(), link.clone())),
+                tasks.spawn_local(steward::run(context.clone(), link.clone())),
+            ];
+            (link, handles)
+        });
+    }
+    context.mirrors.progress.lock().retain(|id, _| {
+        let replica = context.partitions.get(id).filter(|replica| replica.leads());
+        replica.is_some_and(|replica| replica.settings().is_mirrored)
+    });
+}

@@ -1,0 +1,406 @@
+//! Copies partitions from one broker of the source, over one connection and in one fetch session.
+//!
+//! It asks as a consumer does, so it gets only committed records, also those of open transactions. A partition is first
+//! compared with the source's leader (OffsetForLeaderEpoch, which Kafka has from 2.1 on). Each fetch names that
+//! leader's epoch, so the next leader refuses it, and is compared in turn.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::copying::{agree, append, check, locate, realign};
+use super::leading::{self, Halt, Led};
+use crate::api::context::Context;
+use crate::client::mirrors::state::Phase;
+use crate::client::{self, ClientError, Connection};
+use crate::error::ErrorCode;
+use crate::log::Log;
+use crate::replication::quota::ReplicationQuota;
+use crate::replication::session::{Asked, Outline, Session};
+use crate::types::{LeaderEpoch, NONE, Offset, TopicId, TopicIdPartition};
+use crate::wire::messages::fetch::{
+    FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, PartitionData,
+};
+use crate::wire::messages::incremental_alter_configs::AlterConfigsResource;
+use crate::wire::messages::metadata::MetadataRequest;
+use crate::wire::messages::offset_for_leader_epoch::{
+    OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
+
+/// How long a fetch waits for records.
+const WAIT_MS: i32 = 500;
+const RESPONSE_BYTES_MAX: i32 = 16 << 20;
+const PARTITION_BYTES_MAX: i32 = 4 << 20;
+/// The pause of a partition after a problem, and of the fetcher after a lost connection.
+const PAUSE: Duration = Duration::from_millis(250);
+/// The pause after a refused login, which must not lock the user out.
+const LOGIN_PAUSE: Duration = Duration::from_secs(5);
+/// How long no record must have come before a partition offers to stop in order.
+const QUIET: Duration = Duration::from_millis(400);
+
+/// The parts that all fetchers of a link share.
+pub(super) struct Shared {
+    pub(super) context: Arc<Context>,
+    pub(super) settings: client::Settings,
+    /// Says that the source's leaders may have changed.
+    pub(super) doubt: Notify,
+    pub(super) quota: ReplicationQuota,
+    /// Bytes per second; `i64::MAX` for no limit.
+    pub(super) rate: i64,
+}
+
+/// A partition, with its state in the source's metadata.
+#[derive(Clone)]
+pub(super) struct Job {
+    pub(super) led: Led,
+    pub(super) source_topic: TopicId,
+    pub(super) source_epoch: LeaderEpoch,
+}
+
+impl Job {
+    pub(super) fn is_same(&self, other: &Self) -> bool {
+        self.led.is_same(&other.led)
+            && (self.source_topic, self.source_epoch) == (other.source_topic, other.source_epoch)
+    }
+}
+
+struct Slot {
+    job: Job,
+    /// The next offset to fetch; none until the log is compared with the source's.
+    end: Option<Offset>,
+    /// The source's high watermark, once it has named one for `end`.
+    source_end: Option<Offset>,
+    retry_at: Instant,
+    records_at: Instant,
+}
+
+struct Fetcher {
+    shared: Arc<Shared>,
+    slots: BTreeMap<TopicIdPartition, Slot>,
+    session: Session,
+    /// The partitions of the last request, with the ids of their topics at the source.
+    asked: BTreeMap<TopicIdPartition, TopicId>,
+    /// The version of the session's requests.
+    version: i16,
+    reports: Vec<AlterConfigsResource>,
+}
+
+pub(super) async fn run(shared: Arc<Shared>, address: String, mut jobs: watch::Receiver<Vec<Job>>) {
+    let mut fetcher = Fetcher {
+        shared: shared.clone(),
+        slots: BTreeMap::new(),
+        session: Session::default(),
+        asked: BTreeMap::new(),
+        version: 0,
+        reports: Vec::new(),
+    };
+    loop {
+        fetcher.adopt(&mut jobs);
+        let Err(error) = fetcher.serve(&address, &mut jobs).await else { continue };
+        fetcher.session.failed(None);
+        let ids: Vec<_> = fetcher.slots.keys().copied().collect();
+        for id in ids {
+            fetcher.halt(id, Halt::Problem(format!("{address} of the source: {error}")));
+        }
+        let is_refusal = matches!(error, ClientError::Login(_) | ClientError::Tls(_));
+        sleep(if is_refusal { LOGIN_PAUSE } else { PAUSE }).await;
+        if is_refusal {
+            // Certificates may have been renewed. If not, the next attempt says so.
+            let security = shared.settings.route.security.clone();
+            let _ = crate::blocking::spawn_blocking(move || security.reload()).await;
+        }
+    }
+}
+
+impl Fetcher {
+    fn adopt(&mut self, jobs: &mut watch::Receiver<Vec<Job>>) {
+        let (mut before, now) = (std::mem::take(&mut self.slots), Instant::now());
+        for job in jobs.borrow_and_update().iter() {
+            let id = job.led.replica.id;
+            let slot =
+                before.remove(&id).filter(|slot| slot.job.is_same(job)).unwrap_or_else(|| Slot {
+                    job: job.clone(),
+                    end: None,
+                    source_end: None,
+                    retry_at: now,
+                    records_at: now,
+                });
+            self.slots.insert(id, slot);
+        }
+    }
+
+    /// Takes a partition out of the fetches for a while. It is compared again before the next one.
+    fn halt(&mut self, id: TopicIdPartition, halt: Halt) {
+        let Some(slot) = self.slots.get_mut(&id) else { return };
+        if matches!(halt, Halt::Problem(_)) {
+            self.shared.doubt.notify_one();
+        }
+        (slot.end, slot.source_end, slot.retry_at) = (None, None, Instant::now() + PAUSE);
+        slot.job.led.note(halt, &mut self.reports);
+    }
+
+    /// Works over one connection, until it fails or its login ends.
+    async fn serve(
+        &mut self,
+        address: &str,
+        jobs: &mut watch::Receiver<Vec<Job>>,
+    ) -> Result<(), ClientError> {
+        let connection = Connection::open(address, self.shared.settings.clone()).await?;
+        // Another cluster may have this address by now.
+        let cluster = connection.ask(&MetadataRequest::default()).await?.cluster_id;
+        self.session.failed(None);
+        loop {
+            if jobs.has_changed().unwrap_or(false) {
+                self.adopt(jobs);
+            }
+            self.compare(&connection, cluster.as_deref()).await?;
+            self.report().await;
+            if self.slots.values().all(|slot| slot.end.is_none()) {
+                if timeout(PAUSE, jobs.changed()).await.is_ok() {
+                    self.adopt(jobs);
+                }
+            } else {
+                self.fetch(&connection).await?;
+                self.note_contact().await;
+                self.report().await;
+            }
+            if !connection.is_open() || connection.is_late() {
+                sleep(PAUSE).await;
+                return Ok(());
+            }
+        }
+    }
+
+    async fn report(&mut self) {
+        leading::send(&self.shared.context, std::mem::take(&mut self.reports)).await;
+    }
+
+    /// Compares the logs that are not being fetched with the source's.
+    async fn compare(
+        &mut self,
+        connection: &Connection,
+        cluster: Option<&str>,
+    ) -> Result<(), ClientError> {
+        let now = Instant::now();
+        let due = self.slots.values().filter(|slot| slot.end.is_none() && slot.retry_at <= now);
+        let due: Vec<_> = due.map(|slot| slot.job.clone()).collect();
+        let (mut topics, mut waiting) = (Vec::<OffsetForLeaderTopic>::new(), BTreeMap::new());
+        for job in due {
+            let (id, name) = (job.led.replica.id, job.led.replica.name.topic.clone());
+            match locate(&job, cluster).await {
+                Err(halt) => self.halt(id, halt),
+                Ok(at) if at.epoch == NONE => self.begin(id, at.offset),
+                Ok(at) => {
+                    if topics.last().is_none_or(|last| last.topic != name) {
+                        let topic = name.clone();
+                        topics.push(OffsetForLeaderTopic { topic, ..Default::default() });
+                    }
+                    let partition = OffsetForLeaderPartition {
+                        partition: id.partition,
+                        current_leader_epoch: job.source_epoch,
+                        leader_epoch: at.epoch,
+                        ..Default::default()
+                    };
+                    if let Some(last) = topics.last_mut() {
+                        last.partitions.push(partition);
+                    }
+                    waiting.insert((name, id.partition), (job, at));
+                }
+            }
+        }
+        if topics.is_empty() {
+            return Ok(());
+        }
+        let request = OffsetForLeaderEpochRequest { replica_id: -1, topics, ..Default::default() };
+        for topic in connection.ask(&request).await?.topics {
+            for answer in topic.partitions {
+                let key = (topic.topic.clone(), answer.partition);
+                let Some((job, at)) = waiting.remove(&key) else { continue };
+                match agree(&self.shared.context, &job, at, &answer).await {
+                    Ok(()) => self.begin(job.led.replica.id, at.offset),
+                    Err(halt) => self.halt(job.led.replica.id, halt),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn begin(&mut self, id: TopicIdPartition, end: Offset) {
+        if let Some(slot) = self.slots.get_mut(&id) {
+            slot.end = Some(end);
+            // In a session the source is silent about a partition that it knows at the same offset.
+            if self.asked.contains_key(&id) {
+                self.session.failed(None);
+            }
+        }
+    }
+
+    /// The next request of the session, and its version.
+    fn request(&mut self, connection: &Connection) -> Result<FetchRequest, ClientError> {
+        let mut wanted: BTreeMap<_, Option<Asked>> =
+            self.asked.keys().map(|id| (*id, None)).collect();
+        let mut ids = BTreeMap::new();
+        for (id, slot) in &self.slots {
+            let Some(fetch_offset) = slot.end else { continue };
+            let asked = Asked {
+                topic: slot.job.led.replica.name.topic.as_str().into(),
+                leader_epoch: slot.job.source_epoch,
+                fetch_offset,
+                last_fetched_epoch: NONE,
+                log_start_offset: -1,
+            };
+            wanted.insert(*id, Some(asked));
+            ids.insert(*id, slot.job.source_topic);
+        }
+        // With ids, a topic that was made anew is never taken for the old one.
+        let limit = if ids.values().any(TopicId::is_zero) { 12 } else { 13 };
+        let version = connection.version_up_to::<FetchRequest>(limit)?;
+        if std::mem::replace(&mut self.version, version) != version {
+            self.session.failed(None);
+        }
+        let outline = self.session.next(wanted.into_iter());
+        let before = std::mem::replace(&mut self.asked, ids);
+        Ok(fetch_request(outline, &self.asked, &before))
+    }
+
+    async fn fetch(&mut self, connection: &Connection) -> Result<(), ClientError> {
+        let mut request = self.request(connection)?;
+        // About a second's worth, so that a throttled link flows evenly.
+        request.max_bytes =
+            i32::try_from(self.shared.rate).unwrap_or(i32::MAX).min(RESPONSE_BYTES_MAX);
+        let response = connection.send(&request, self.version).await?;
+        if response.error_code != 0 {
+            self.session.failed(ErrorCode::from_code(response.error_code));
+            return ClientError::check(response.error_code, None);
+        }
+        self.session.answered(response.session_id);
+        let mut bytes = 0;
+        for topic in response.responses {
+            let is_meant = |slot: &&Slot| match self.version >= 13 {
+                true => slot.job.source_topic == topic.topic_id,
+                false => slot.job.led.replica.name.topic == topic.topic,
+            };
+            let ours = self.slots.values().find(is_meant).map(|slot| slot.job.led.replica.id);
+            let Some(ours) = ours else { continue };
+            for data in topic.partitions {
+                let id = TopicIdPartition { partition: data.partition_index, ..ours };
+                bytes += data.records.as_ref().map_or(0, Bytes::len);
+                if let Err(halt) = self.take(connection, id, data).await {
+                    self.halt(id, halt);
+                }
+            }
+        }
+        let Shared { context, quota, rate, .. } = &*self.shared;
+        if *rate < i64::MAX {
+            let pause_ms = quota.spend(bytes, *rate, context.clock.monotonic());
+            sleep(Duration::from_millis(pause_ms.max(0).unsigned_abs())).await;
+        }
+        Ok(())
+    }
+
+    /// Handles the source's answer for one partition.
+    async fn take(
+        &mut self,
+        connection: &Connection,
+        id: TopicIdPartition,
+        data: PartitionData,
+    ) -> Result<(), Halt> {
+        let Some(slot) = self.slots.get_mut(&id) else { return Ok(()) };
+        let (Some(end), context) = (slot.end, &self.shared.context) else { return Ok(()) };
+        if data.error_code == ErrorCode::OffsetOutOfRange.code() {
+            return Err(realign(context, connection, &slot.job, end).await.unwrap_or_else(|it| it));
+        }
+        check(data.error_code)?;
+        let (records, start) = (data.records.unwrap_or_default(), data.log_start_offset);
+        let now = context.clock.now();
+        slot.job.led.progress.lock().source_end = Some(data.high_watermark);
+        if !records.is_empty() {
+            slot.records_at = Instant::now();
+        }
+        let view = slot.job.led.replica.open_view();
+        if !records.is_empty() || view.is_none_or(|view| view.log_start_offset() < start) {
+            let work =
+                move |led: &Led, log: &mut Log| append(led, log, (end, start), &records, now);
+            slot.end = Some(slot.job.led.with_log(work).await?);
+        }
+        slot.source_end = Some(data.high_watermark);
+        Ok(())
+    }
+
+    /// Notes that the source has answered, also for the partitions without news, and offers to stop the quiet ones.
+    async fn note_contact(&mut self) {
+        let (now, mut drained) = (self.shared.context.clock.now(), Vec::new());
+        for slot in self.slots.values() {
+            let (Some(end), Some(source_end)) = (slot.end, slot.source_end) else { continue };
+            let mut progress = slot.job.led.progress.lock();
+            (progress.contact_at, progress.problem) = (Some(now), None);
+            if end >= source_end {
+                progress.level_at = now;
+            }
+            let is_draining = slot.job.led.mirror.phase == Phase::Draining;
+            if is_draining && end == source_end && slot.records_at.elapsed() >= QUIET {
+                drained.push(slot.job.led.clone());
+            }
+        }
+        for led in drained {
+            let offering = led.with_log(|led, log| {
+                let is_open = log.producers().oldest_transaction().is_some();
+                Ok((!is_open).then(|| led.stop(log)))
+            });
+            match offering.await {
+                Ok(Some(halt)) | Err(halt) => self.halt(led.replica.id, halt),
+                Ok(None) => {
+                    let text = "It waits for the end of a transaction at the source.";
+                    led.progress.lock().problem = Some(text.to_owned());
+                }
+            }
+        }
+    }
+}
+
+/// `ids` and `former_ids` have the source's topic ids, of the partitions to fetch and of those to forget.
+fn fetch_request(
+    outline: Outline,
+    ids: &BTreeMap<TopicIdPartition, TopicId>,
+    former_ids: &BTreeMap<TopicIdPartition, TopicId>,
+) -> FetchRequest {
+    let mut topics: Vec<FetchTopic> = Vec::new();
+    for (id, asked) in outline.asked {
+        if topics.last().is_none_or(|last| last.topic != *asked.topic) {
+            let topic_id = ids.get(&id).copied().unwrap_or_default();
+            topics.push(FetchTopic {
+                topic: asked.topic.to_string(),
+                topic_id,
+                ..Default::default()
+            });
+        }
+        if let Some(last) = topics.last_mut() {
+            last.partitions.push(FetchPartition {
+                partition: id.partition,
+                current_leader_epoch: asked.leader_epoch,
+                fetch_offset: asked.fetch_offset,
+                partition_max_bytes: PARTITION_BYTES_MAX,
+                ..Default::default()
+            });
+        }
+    }
+    let forgotten = |(id, topic): (TopicIdPartition, Arc<str>)| ForgottenTopic {
+        topic: topic.to_string(),
+        topic_id: former_ids.get(&id).copied().unwrap_or_default(),
+        partitions: vec![id.partition],
+        ..Default::default()
+    };
+    FetchRequest {
+        max_wait_ms: WAIT_MS,
+        min_bytes: 1,
+        session_id: outline.session_id,
+        session_epoch: outline.session_epoch,
+        topics,
+        forgotten_topics_data: outline.forgotten.into_iter().map(forgotten).collect(),
+        ..Default::default()
+    }
+}

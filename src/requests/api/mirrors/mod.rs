@@ -1,0 +1,115 @@
+//! Cluster mirrors on a broker (KIP-1279): the leaders of mirrored partitions copy them from another cluster.
+//!
+//! # In which order to read
+//!
+//! 1. `machine`: where logs are cut, and the markers of a stop. `controller::mirrors` has the phases of a topic.
+//! 2. `requests` answers the tools, and `source` asks the other cluster before a start.
+//! 3. [`actor`] runs a task for each link. There `dispatching` gives the partitions that this broker leads to one
+//!    `fetching` task for each broker of the source. `copying` and `leading` change their logs, and report to the
+//!    controller.
+//! 4. `settling` does the work that needs no source: the cut before a start, and the markers of a stop.
+//! 5. `steward` does the work for whole topics, on one broker of the cluster.
+//!
+//! # What must stay true
+//!
+//! * A batch is appended only if its leader epoch is below the partition's. So the cluster's own batches have higher
+//!   epochs than all mirrored ones, on every replica.
+//! * A log changes only in the leader epoch for which the work was planned. After a cut, nothing is appended in that
+//!   epoch: the leader's picture of its followers is wrong until the next one.
+//! * Records are fetched only from a leader of the source that has been compared with the log, in its present epoch.
+//! * The records that a topic had before its start are cut only with permission, and on all replicas before any other
+//!   is copied: an absent replica could have other records under the same epochs.
+
+pub mod actor;
+mod copying;
+mod dispatching;
+mod fetching;
+mod leading;
+mod machine;
+pub(super) mod requests;
+mod settling;
+mod source;
+mod steward;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use super::context::Context;
+use crate::client::mirrors::state::{Described, Mirror, Phase, Status};
+use crate::metadata::topics::TopicImage;
+use crate::metadata::{Image, mirrors};
+use crate::transport::Transport;
+use crate::types::{LeaderEpoch, Millis, Offset, TopicIdPartition};
+
+/// The leader's knowledge of one partition that is in no metadata. Times are of the wall clock.
+#[derive(Debug, Default)]
+struct Progress {
+    source_end: Option<Offset>,
+    source_epoch: Option<LeaderEpoch>,
+    contact_at: Option<Millis>,
+    /// When the log last had all records of the source; at first, when this broker began to lead.
+    level_at: Millis,
+    bytes: u64,
+    problem: Option<String>,
+    /// The leader epoch in which the log was last cut.
+    cut_in: Option<LeaderEpoch>,
+}
+
+/// The state of a broker's mirrors that outlasts their actor.
+pub struct Mirrors {
+    transport: Transport,
+    progress: Mutex<BTreeMap<TopicIdPartition, Arc<Mutex<Progress>>>>,
+}
+
+impl Mirrors {
+    /// For a broker that reaches other clusters over `transport`.
+    pub fn new(transport: Transport) -> Self {
+        Self { transport, progress: Mutex::default() }
+    }
+}
+
+/// A source that is silent for longer may have records that are not known here.
+const SILENCE_MAX_MS: Millis = 2_000;
+
+/// All topics that are or were mirrored, with the progress of the partitions that this broker leads.
+pub fn described(context: &Context) -> Vec<Described> {
+    let image = context.image();
+    mirrors::mirrors(&image)
+        .map(|(topic, mirror)| describe(context, &image, topic, mirror))
+        .collect()
+}
+
+fn describe(context: &Context, image: &Image, topic: &TopicImage, mirror: Mirror) -> Described {
+    let (now, mut partitions) = (context.clock.now(), Vec::new());
+    for (partition, stored) in mirrors::all_stored(image, topic) {
+        let id = TopicIdPartition { topic_id: topic.id, partition };
+        let mut status = Status { partition, stored, ..Status::default() };
+        if let Some(replica) = context.partitions.get(&id).filter(|replica| replica.leads()) {
+            status.leader = Some(context.node_id);
+            status.end = replica.open_view().map(|view| view.high_watermark());
+            let progress = context.mirrors.progress.lock().get(&id).cloned();
+            if let Some(progress) = progress.filter(|_| mirror.phase != Phase::Stopped) {
+                add_progress(&mut status, &progress.lock(), replica.leader_epoch(), now);
+            }
+        }
+        if mirror.phase == Phase::Draining && status.stored.stop.is_some() {
+            let text = "It waits for the other partitions, and for the source to confirm all ends.";
+            status.problem = Some(text.to_owned());
+        }
+        partitions.push(status);
+    }
+    Described { topic: topic.name.to_string(), mirror, partitions }
+}
+
+fn add_progress(status: &mut Status, progress: &Progress, epoch: LeaderEpoch, now: Millis) {
+    let is_level = progress.contact_at == Some(progress.level_at);
+    let age_ms = (now - progress.level_at).max(0);
+    status.lag_ms = Some(if is_level && age_ms <= SILENCE_MAX_MS { 0 } else { age_ms });
+    status.source_end = progress.source_end;
+    status.contact_at = progress.contact_at;
+    status.problem.clone_from(&progress.problem);
+    status.is_fencing = progress.source_epoch.is_some_and(|source| source >= epoch);
+    status.bytes = progress.bytes;
+}

@@ -1,0 +1,223 @@
+//! Answers IncrementalAlterConfigs and DescribeConfigs for the resources of cluster mirrors (`client::mirrors`).
+//!
+//! | request | permissions |
+//! |---|---|
+//! | list, describe | DescribeConfigs on the cluster |
+//! | every change, and the preview of a start | AlterConfigs on the cluster |
+//! | a change of a topic | AlterConfigs on it too; Create to start it; Delete to truncate it |
+//! | a broker's report | ClusterAction |
+
+use super::{settling, source};
+use crate::api::context::{Call, Context, ListenerKind};
+use crate::api::{forward, permissions};
+use crate::client::identity;
+use crate::client::mirrors::link::is_secret;
+use crate::client::mirrors::state::Stored;
+use crate::client::mirrors::{
+    ACTION, LINK, PREVIEW, REPORT, TOPIC, TRUNCATE, entry_of, resource_with,
+};
+use crate::error::{ApiError, ErrorCode};
+use crate::metadata::{Image, mirrors};
+use crate::types::host_port;
+use crate::wire::messages::describe_configs::{
+    DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
+    DescribeConfigsResponse, DescribeConfigsResult,
+};
+use crate::wire::messages::incremental_alter_configs::{
+    AlterConfigsResource, AlterConfigsResourceResponse, IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsResponse,
+};
+
+type Entries = Vec<(String, Option<String>)>;
+
+fn invalid(text: &str) -> ApiError {
+    ApiError::new(ErrorCode::InvalidRequest, text)
+}
+
+/// Changes links or mirrored topics.
+pub(in crate::api) async fn alter(
+    call: &Call,
+    request: IncrementalAlterConfigsRequest,
+) -> IncrementalAlterConfigsResponse {
+    try_alter(call, request.clone()).await.unwrap_or_else(|error| {
+        let refused = |resource: AlterConfigsResource| AlterConfigsResourceResponse {
+            error_code: error.code.code(),
+            error_message: Some(error.text().to_owned()),
+            resource_type: resource.resource_type,
+            resource_name: resource.resource_name,
+            ..Default::default()
+        };
+        let responses = request.resources.into_iter().map(refused).collect();
+        IncrementalAlterConfigsResponse { responses, ..Default::default() }
+    })
+}
+
+async fn try_alter(
+    call: &Call,
+    mut request: IncrementalAlterConfigsRequest,
+) -> Result<IncrementalAlterConfigsResponse, ApiError> {
+    if request.resources.iter().all(|resource| resource.resource_type == REPORT) {
+        call.check_cluster(&permissions::ALTER_PARTITION)?;
+    } else {
+        let [resource] = request.resources.as_mut_slice() else {
+            return Err(invalid("A request changes one cluster mirror or one topic."));
+        };
+        authorize(call, resource)?;
+        let is_start =
+            resource.resource_type == TOPIC && entry_of(resource, ACTION) == Some("start");
+        if is_start && call.session.kind == ListenerKind::Broker {
+            *resource = planned(&call.context, resource).await?;
+        }
+    }
+    Ok(forward::ask(call, request, None).await?)
+}
+
+fn authorize(call: &Call, resource: &AlterConfigsResource) -> Result<(), ErrorCode> {
+    call.check_cluster(&permissions::INCREMENT_CONFIGS)?;
+    let name = resource.resource_name.as_str();
+    if resource.resource_type != TOPIC {
+        return Ok(());
+    }
+    call.check(&permissions::INCREMENT_TOPIC_CONFIGS, name)?;
+    let is_start = entry_of(resource, ACTION) == Some("start");
+    if is_start && !call.may_cluster(&permissions::CREATE_ANY_TOPIC) {
+        call.check(&permissions::CREATE_TOPICS, name)?;
+    }
+    match entry_of(resource, TRUNCATE) {
+        None | Some("false") => Ok(()),
+        Some(_) => call.check(&permissions::DELETE_RECORDS, name),
+    }
+}
+
+/// A start with the facts that the controller needs.
+async fn planned(
+    context: &Context,
+    resource: &AlterConfigsResource,
+) -> Result<AlterConfigsResource, ApiError> {
+    let (image, name) = (context.image(), resource.resource_name.as_str());
+    check_nodes(context, &image).await?;
+    let link = entry_of(resource, "link").unwrap_or_default();
+    let plan = source::plan(context, &image, link, name).await?;
+    let given = |key: &str, default: &str| entry_of(resource, key).unwrap_or(default).to_owned();
+    let facts = [
+        ("plan", plan.mirror.encode()),
+        ("partitions", plan.partitions.to_string()),
+        ("topic.id", image.topics.id(name).unwrap_or_default().to_string()),
+        ("replication.factor", given("replication.factor", "-1")),
+        (TRUNCATE, given(TRUNCATE, "false")),
+    ];
+    let kept = |keep| ("partition", Stored { keep: Some(keep), ..Stored::default() }.encode());
+    let facts = facts.into_iter().chain(plan.keep.into_iter().map(kept));
+    let settings = plan.settings.into_iter().map(|(key, value)| (format!("config.{key}"), value));
+    let entries = facts.map(|(key, value)| (key.to_owned(), Some(value))).chain(settings);
+    Ok(resource_with((TOPIC, name), "start", entries))
+}
+
+/// Refuses while nodes of Kafka take part: they would accept writes to a mirrored topic.
+async fn check_nodes(context: &Context, image: &Image) -> Result<(), ApiError> {
+    let config = context.config.load_full();
+    let (of_brokers, of_controllers) =
+        (config.inter_broker_listener_name(), config.controller_listener_name());
+    let brokers = image
+        .cluster
+        .alive_brokers()
+        .map(|node| (node.id, node.endpoint(&of_brokers), &context.brokers.connections, true));
+    // A controller stays registered when it is gone.
+    let controllers = image.cluster.controllers.values().map(|node| {
+        (node.id, node.endpoint(&of_controllers), &context.controller.connections, false)
+    });
+    let nodes: Vec<_> = brokers.chain(controllers).collect();
+    for (id, endpoint, pool, must_answer) in nodes {
+        let Some(endpoint) = endpoint.filter(|_| id != context.node_id) else { continue };
+        let is_vltava = match pool.connection(&host_port(&endpoint.host, endpoint.port)).await {
+            Ok(connection) => identity::is_vltava(&connection).await.ok(),
+            Err(_) => None,
+        };
+        let text = match is_vltava {
+            Some(false) => format!("Node {id} runs Apache Kafka, which has no cluster mirrors."),
+            None if must_answer => format!("Broker {id} does not answer. It may run Apache Kafka."),
+            _ => continue,
+        };
+        return Err(ApiError::new(ErrorCode::PolicyViolation, text));
+    }
+    Ok(())
+}
+
+/// Describes links, mirrored topics, or the effect of a start.
+pub(in crate::api) async fn describe(
+    call: &Call,
+    request: DescribeConfigsRequest,
+) -> DescribeConfigsResponse {
+    let (is_single, mut results) = (request.resources.len() == 1, Vec::new());
+    for resource in request.resources {
+        let found = match is_single {
+            true => entries(call, &resource).await,
+            false => Err(invalid("A request describes one resource of cluster mirrors.")),
+        };
+        let config = |(name, value): (String, Option<String>)| DescribeConfigsResourceResult {
+            name,
+            is_sensitive: value.is_none(),
+            value,
+            ..Default::default()
+        };
+        results.push(DescribeConfigsResult {
+            error_code: found.as_ref().err().map_or(0, |error| error.code.code()),
+            error_message: found.as_ref().err().map(|error| error.text().to_owned()),
+            resource_type: resource.resource_type,
+            resource_name: resource.resource_name,
+            configs: found.unwrap_or_default().into_iter().map(config).collect(),
+            ..Default::default()
+        });
+    }
+    DescribeConfigsResponse { results, ..Default::default() }
+}
+
+async fn entries(call: &Call, resource: &DescribeConfigsResource) -> Result<Entries, ApiError> {
+    let (context, name) = (&*call.context, resource.resource_name.as_str());
+    let (image, mut entries) = (context.image(), Entries::new());
+    if resource.resource_type == PREVIEW {
+        call.check_cluster(&permissions::INCREMENT_CONFIGS)?;
+        return preview(context, &image, name).await;
+    }
+    call.check_cluster(&permissions::DESCRIBE_CONFIGS)?;
+    let is_wanted = |other: &str| name.is_empty() || name == other;
+    match resource.resource_type {
+        LINK => {
+            for link in mirrors::links(&image).into_iter().filter(|link| is_wanted(&link.name)) {
+                entries.extend(link.settings.iter().map(|(key, value)| {
+                    (format!("{}:{key}", link.name), (!is_secret(key)).then(|| value.clone()))
+                }));
+            }
+        }
+        TOPIC => {
+            for (topic, mirror) in mirrors::mirrors(&image).filter(|it| is_wanted(&it.0.name)) {
+                let one = super::describe(context, &image, topic, mirror);
+                entries.push((one.topic.clone(), Some(one.mirror.encode())));
+                entries.extend(one.partitions.iter().map(|status| {
+                    (format!("{}:{}", one.topic, status.partition), Some(status.encode()))
+                }));
+            }
+        }
+        _ => return Err(invalid("This kind of resource has no description.")),
+    }
+    Ok(entries)
+}
+
+/// The records that each partition would lose; no number for those that other brokers lead.
+async fn preview(context: &Context, image: &Image, name: &str) -> Result<Entries, ApiError> {
+    let (link, name) = name.split_once(':').ok_or_else(|| invalid("The name is link:topic."))?;
+    let topic = image.topics.by_name(name).filter(|_| !mirrors::is_mirrored(image, name));
+    let Some(topic) = topic else { return Ok(Entries::new()) };
+    let plan = source::plan(context, image, link, name).await?;
+    let (ids, mut entries): (Vec<_>, _) =
+        (topic.registrations().map(|(id, _)| id).collect(), Entries::new());
+    for (id, keep) in ids.into_iter().zip(plan.keep) {
+        let lost = match context.partitions.get(&id).filter(|replica| replica.leads()) {
+            Some(replica) => replica.with_log(move |log| settling::loss(log, keep).1).await.ok(),
+            None => None,
+        };
+        let lost = lost.map(|lost| lost.to_string()).unwrap_or_default();
+        entries.push((id.partition.to_string(), Some(lost)));
+    }
+    Ok(entries)
+}

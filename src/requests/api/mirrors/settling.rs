@@ -1,0 +1,120 @@
+//! The work on mirrored partitions that needs no source: the cut before a start, and the markers of a stop.
+//!
+//! Each step follows from the metadata and the log alone, so any later leader can take it again.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::leading::{self, Halt, Led};
+use super::machine;
+use crate::api::context::Context;
+use crate::client::mirrors::state::{Phase, Point, Stop, Stored};
+use crate::log::Log;
+use crate::log::append::PendingAppend;
+use crate::log::producers::Origin;
+use crate::types::Millis;
+
+/// The pause between two rounds while a partition is not settled.
+const PAUSE: Duration = Duration::from_millis(50);
+/// The most markers in one write.
+const MARKERS_MAX: usize = 10_000;
+
+pub(super) async fn run(context: Arc<Context>) {
+    let mut shown = context.shown.subscribe();
+    loop {
+        let (mut reports, mut is_busy) = (Vec::new(), false);
+        let all = leading::led(&context, &context.image(), |it| it.phase != Phase::Paused);
+        for led in all {
+            let is_sealed = led.stored.stop.as_ref().is_some_and(|stop| stop.is_sealed);
+            let halt = match (led.mirror.phase, led.stored.keep) {
+                (Phase::Sealing, _) if is_sealed => continue,
+                (Phase::Sealing, _) => seal(&context, &led).await,
+                (_, Some(keep)) if led.stored.failure.is_none() => {
+                    align(&context, &led, keep).await
+                }
+                _ => continue,
+            };
+            is_busy = true;
+            led.note(halt.unwrap_or_else(|halt| halt), &mut reports);
+        }
+        leading::send(&context, reports).await;
+        if is_busy {
+            tokio::time::sleep(PAUSE).await;
+        } else if shown.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// The offset at which `log` is cut to `keep`, and the number of offsets that it loses.
+pub(super) fn loss(log: &Log, keep: Point) -> (i64, i64) {
+    let end = log.log_end_offset();
+    let offset = machine::cut_point(&log.view().epochs(), end, keep);
+    (offset, end - offset.max(log.log_start_offset()))
+}
+
+/// Cuts the records that the source does not share, and waits until all followers have done so.
+async fn align(context: &Context, led: &Led, keep: Point) -> Result<Halt, Halt> {
+    let looking = led.with_log(move |_, log| Ok((loss(log, keep), log.log_end_offset())));
+    let ((offset, lost), end) = looking.await?;
+    if lost > 0 && !led.mirror.may_cut {
+        return Err(led.fail(format!(
+            "It has {lost} records from offset {offset} on that the source does not share. Recover it with truncation, \
+             or stop it at once to keep them."
+        )));
+    }
+    if offset < end {
+        tracing::warn!(partition = %led.replica.name, offset, end, "records that the source does not share are cut");
+        return Ok(led.move_end(context, offset).await);
+    }
+    match led.replica.unmatched_followers(led.leader_epoch, end) {
+        Some(nodes) if nodes.is_empty() => {
+            Ok(Halt::Report(Box::new(Stored { keep: None, ..Stored::clone(&led.stored) }), 0))
+        }
+        nodes => Err(Halt::Problem(format!(
+            "It waits until the replicas on the brokers {:?} have compared their logs.",
+            nodes.unwrap_or_default()
+        ))),
+    }
+}
+
+/// Stores the place of the stop, then writes its markers, then reports that they are committed.
+async fn seal(context: &Context, led: &Led) -> Result<Halt, Halt> {
+    let now = context.clock.now();
+    let stop = led.with_log(move |led, log| write_markers(led, log, now)).await?;
+    // Else a power failure could bring the source's producers back, in a topic that accepts writes.
+    led.with_log_aside(move |_, log| {
+        log.flush(log.log_end_offset(), now)?;
+        Ok(())
+    })
+    .await?;
+    let stop = Some(Stop { is_sealed: true, ..stop });
+    Ok(Halt::Report(Box::new(Stored { stop, ..Stored::clone(&led.stored) }), 0))
+}
+
+/// Returns the stop when nothing is left to write, and all is committed.
+fn write_markers(led: &Led, log: &mut Log, now: Millis) -> Result<Stop, Halt> {
+    let (epochs, end) = (log.view().epochs(), log.log_end_offset());
+    // This leader may have more records than the one that has reported the stop.
+    let is_true =
+        |stop: &&Stop| machine::mirrored_end(&epochs, end, stop.own_epoch).offset == stop.at.offset;
+    let Some(stop) = led.stored.stop.as_ref().filter(is_true) else { return Err(led.stop(log)) };
+    let mut producers: Vec<_> =
+        log.active_producers().map(|(id, entry)| (id, machine::forgetting(entry))).collect();
+    producers.sort_unstable();
+    let markers = producers.into_iter().flat_map(|(id, epochs)| {
+        epochs.into_iter().map(move |epoch| machine::abort_marker(id, epoch, now))
+    });
+    let append = |marker| PendingAppend::new(marker, Origin::Replication);
+    let mut appends: Vec<_> = markers.take(MARKERS_MAX).map(append).collect();
+    if appends.is_empty() && log.view().high_watermark() >= end {
+        return Ok(stop.clone());
+    }
+    if !appends.is_empty() {
+        log.append_as_leader(&mut appends, led.leader_epoch, now)?;
+    }
+    Err(Halt::Problem(match appends.into_iter().find_map(|append| append.result?.err()) {
+        Some(error) => error.text().to_owned(),
+        None => "It waits until enough replicas have its last records.".to_owned(),
+    }))
+}

@@ -1,0 +1,158 @@
+//! The work of a link for whole topics: adds the partitions that the source has added, and finishes stops.
+//!
+//! The live broker with the lowest id does it. For a moment two may: the controller checks each report.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout};
+
+use super::dispatching::refresh_interval;
+use super::leading;
+use super::source::{self, Missing};
+use crate::api::context::Context;
+use crate::client::mirrors::link::Link;
+use crate::client::mirrors::state::{Mirror, Phase, Stop};
+use crate::client::mirrors::{REPORT, resource_with};
+use crate::client::{Cluster, offsets};
+use crate::metadata::topics::TopicImage;
+use crate::metadata::{Image, mirrors};
+use crate::types::{Millis, TopicPartition};
+use crate::wire::messages::incremental_alter_configs::AlterConfigsResource;
+use crate::wire::messages::metadata::MetadataResponse;
+
+/// The least and the longest time between two rounds.
+const PAUSES: [Duration; 2] = [Duration::from_millis(50), Duration::from_secs(1)];
+/// The time in ListOffsets that stands for the end of a log.
+const LATEST: Millis = -1;
+
+/// A topic of the link that is not stopped.
+struct Topic {
+    image: Arc<TopicImage>,
+    mirror: Mirror,
+    /// The stops of its partitions, once all have one.
+    stops: Option<Vec<Stop>>,
+}
+
+impl Topic {
+    fn report(&self, action: &str, entry: Option<(&str, String)>) -> AlterConfigsResource {
+        let entries = entry.map(|(name, value)| (name, Some(value)));
+        resource_with((REPORT, &self.image.id.to_string()), action, entries)
+    }
+
+    fn is_drained(&self) -> bool {
+        self.mirror.phase == Phase::Draining && self.stops.is_some()
+    }
+
+    fn is_sealed(&self) -> bool {
+        let stops = self.stops.as_ref().filter(|_| self.mirror.phase == Phase::Sealing);
+        stops.is_some_and(|stops| stops.iter().all(|stop| stop.is_sealed))
+    }
+}
+
+/// The topics of `link`; none if another broker is the steward.
+fn topics(context: &Context, image: &Image, link: &Link) -> Vec<Topic> {
+    if image.cluster.alive_brokers().next().is_none_or(|first| first.id != context.node_id) {
+        return Vec::new();
+    }
+    let mut topics = Vec::new();
+    for (topic, mirror) in mirrors::mirrors(image).filter(|it| it.1.link == link.name) {
+        let stops = match mirror.phase {
+            Phase::Paused | Phase::Stopped => continue,
+            Phase::Mirroring => None,
+            Phase::Draining | Phase::Sealing => {
+                mirrors::all_stored(image, topic).into_iter().map(|it| it.1.stop).collect()
+            }
+        };
+        topics.push(Topic { image: topic.clone(), mirror, stops });
+    }
+    topics
+}
+
+pub(super) async fn run(context: Arc<Context>, link: Link) {
+    // Apart, so that a stop at once never waits for a source that is gone.
+    tokio::join!(finish_stops(&context, &link), follow_source(&context, &link));
+}
+
+/// Makes the topics writable whose partitions are all sealed.
+async fn finish_stops(context: &Context, link: &Link) {
+    let mut shown = context.shown.subscribe();
+    loop {
+        let all = topics(context, &context.image(), link);
+        let sealed: Vec<_> = all.into_iter().filter(Topic::is_sealed).collect();
+        // The logs of these topics are final, and no client has written yet. Whatever else must be copied from the
+        // source before a stop is finished, is copied here.
+        let reports = sealed.iter().map(|topic| topic.report("finish", None)).collect();
+        leading::send(context, reports).await;
+        let _ = timeout(PAUSES[1], shown.changed()).await;
+        sleep(PAUSES[0]).await;
+    }
+}
+
+async fn follow_source(context: &Context, link: &Link) {
+    let (mut shown, mut source) = (context.shown.subscribe(), None);
+    let mut due_at = Instant::now();
+    loop {
+        let mut all = topics(context, &context.image(), link);
+        let is_due = Instant::now() >= due_at;
+        all.retain(|it| it.is_drained() || (is_due && it.mirror.phase != Phase::Sealing));
+        if !all.is_empty() && source.is_none() {
+            let settings = source::settings(context, link).await.ok();
+            source = settings.map(|settings| source::cluster(link, settings));
+        }
+        if !all.is_empty() && is_due {
+            due_at = Instant::now() + refresh_interval(link);
+        }
+        if let Some(cluster) = source.as_mut().filter(|_| !all.is_empty())
+            && let Err(why) = look(context, cluster, &all).await
+        {
+            tracing::info!(link = %link.name, %why, "the source of a mirror cannot be asked");
+            source = None;
+            sleep(PAUSES[1]).await;
+        }
+        let _ = timeout(PAUSES[1], shown.changed()).await;
+        sleep(PAUSES[0]).await;
+    }
+}
+
+async fn look(context: &Context, source: &mut Cluster, topics: &[Topic]) -> Result<(), String> {
+    let names: Vec<_> = topics.iter().map(|topic| topic.image.name.to_string()).collect();
+    let metadata = source.metadata(Some(&names), false).await.map_err(|it| it.to_string())?;
+    let (mut reports, mut outcome) = (Vec::new(), Ok(()));
+    for topic in topics {
+        match next_step(source, &metadata, topic).await {
+            Ok(report) => reports.extend(report),
+            Err(why) => outcome = Err(why),
+        }
+    }
+    leading::send(context, reports).await;
+    outcome
+}
+
+async fn next_step(
+    source: &mut Cluster,
+    metadata: &MetadataResponse,
+    topic: &Topic,
+) -> Result<Option<AlterConfigsResource>, String> {
+    let name = &*topic.image.name;
+    let count = match source::find(metadata, name, &topic.mirror) {
+        Ok(theirs) => theirs.partitions.len(),
+        Err(Missing::ForNow(why) | Missing::ForGood(why)) => return Err(why),
+    };
+    if count > topic.image.partitions.len() {
+        return Ok(Some(topic.report("grow", Some(("partitions", count.to_string())))));
+    }
+    let Some(stops) = &topic.stops else { return Ok(None) };
+    // Each partition was level at its own time. A producer may have written to it since.
+    let places = topic.image.partitions.iter().map(|(number, _)| TopicPartition::new(name, number));
+    let times: BTreeMap<_, _> = places.map(|place| (place, LATEST)).collect();
+    let ends = offsets::list_offsets(source, &times, 0).await.map_err(|it| it.to_string())?;
+    let ends: Result<Vec<_>, _> = ends.into_values().collect();
+    let ends = ends.map_err(|error| error.to_string())?;
+    if !ends.iter().copied().eq(stops.iter().map(|stop| stop.at.offset)) {
+        return Ok(Some(topic.report("reopen", None)));
+    }
+    let sum = ends.into_iter().fold(0, i64::wrapping_add);
+    Ok(Some(topic.report("seal", Some(("ends", sum.to_string())))))
+}

@@ -1,0 +1,48 @@
+//! Series of cluster mirrors. The leader of a mirrored partition reports it.
+
+use std::collections::BTreeMap;
+
+use crate::api::context::Context;
+use crate::api::mirrors::described;
+use crate::client::mirrors::state::Phase;
+use crate::metrics::{Column, Page, Sample, Table, labels};
+
+const COLUMNS: &[Column] = &[
+    (
+        "vltava_mirror_lag_records",
+        "Offsets that the source is known to have, and this cluster lacks.",
+    ),
+    ("vltava_mirror_lag_seconds", "Time since the partition last had all records of the source."),
+];
+const COUNTERS: &[Column] =
+    &[("vltava_mirror_bytes_total", "Bytes that were copied from the source.")];
+
+/// The series of the mirrored partitions that this broker leads; none without mirrors.
+pub(super) fn page(context: &Context) -> Page {
+    let (mut lags, mut bytes) = (Table::new(COLUMNS), Table::of_counters(COUNTERS));
+    let mut states: BTreeMap<(String, &str), u32> = BTreeMap::new();
+    for one in described(context) {
+        let (link, topic, phase) = (&one.mirror.link, &one.topic, one.mirror.phase);
+        for status in one.partitions.iter().filter(|status| status.leader.is_some()) {
+            *states.entry((link.clone(), status.state(phase).name())).or_default() += 1;
+            if phase != Phase::Stopped {
+                let number = status.partition;
+                let labels = labels(&[("mirror", link), ("topic", topic), ("partition", &number)]);
+                let seconds = status.lag_ms.map(|ms| ms as f64 / 1_000.0);
+                lags.add_text(&[&labels], [status.lag().map(|lag| lag as f64), seconds]);
+                bytes.add_text(&[&labels], [Some(status.bytes as f64)]);
+            }
+        }
+    }
+    if states.is_empty() {
+        return Page::default();
+    }
+    let sample = |((link, state), count): ((String, &str), u32)| Sample {
+        labels: vec![("mirror", link), ("state", state.to_owned())],
+        value: f64::from(count),
+    };
+    let (help, samples) =
+        ("Mirrored partitions by state.", states.into_iter().map(sample).collect());
+    let family = super::family("vltava_mirror_partitions", help, samples);
+    Page { families: vec![family], tables: vec![lags, bytes] }
+}
