@@ -22,6 +22,7 @@ mod failure;
 pub mod healer;
 pub mod identity;
 pub mod meter;
+pub mod mirrors;
 pub mod offsets;
 pub mod partitioner;
 pub mod pool;
