@@ -231,7 +231,8 @@ impl Replica {
     /// The owner of the log according to the metadata.
     pub fn owner(&self) -> Owner {
         let (leads, epoch) = self.view.leadership();
-        let leader_epoch = leads.then_some(epoch);
+        // The log notes this epoch. A mirror's source may use the same number, and hide where two replicas part.
+        let leader_epoch = (leads && !self.settings().is_mirrored).then_some(epoch);
         Owner { topic_id: Some(self.id.topic_id), leader_epoch }
     }
 

@@ -1,9 +1,8 @@
 //! The steps of a fetcher for one partition: compares its log with the source's, moves its end, appends.
 
-use std::ops::Range;
-
 use bytes::Bytes;
 
+use super::checking::{Flaw, OFFSETS, sound_part};
 use super::fetching::Job;
 use super::leading::{Halt, Led};
 use super::machine;
@@ -17,12 +16,9 @@ use crate::wire::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
 use crate::wire::messages::offset_for_leader_epoch::EpochEndOffset;
-use crate::wire::records::{RecordsError, split};
 
 /// How far the leader epoch is raised above the source's, so that not each election there needs a report.
 const EPOCH_LEAD: LeaderEpoch = 10;
-/// The offsets that a source may name. No sum of them overflows.
-const OFFSETS: Range<Offset> = 0..Offset::MAX / 2;
 /// The times in ListOffsets that stand for the start and the end of a log.
 const EARLIEST: Millis = -2;
 const LATEST: Millis = -1;
@@ -66,6 +62,11 @@ pub(super) async fn agree(
     answer: &EpochEndOffset,
 ) -> Result<(), Halt> {
     check(answer.error_code)?;
+    if job.source_epoch < at.epoch && !job.led.mirror.source_topic.is_zero() {
+        // The id says that it is the same topic. So a former leader answers, which is cut off from its controller.
+        let text = "The source names a leader that is older than the mirrored records.";
+        return Err(Halt::Problem(text.to_owned()));
+    }
     if job.source_epoch < at.epoch {
         return Err(job.led.fail(format!(
             "The source's leader epoch {} is below {} of the mirrored records: its topic is another one.",
@@ -129,40 +130,36 @@ pub(super) async fn realign(
     }
 }
 
-/// Appends the batches that were fetched for `end`, adopts the source's `start`, and returns the new end.
+/// Deletes the records before the source's `start`, as far as they are committed.
+pub(super) fn adopt_start(log: &mut Log, start: Offset) -> Result<(), Halt> {
+    let start = start.min(log.view().high_watermark());
+    if start > log.log_start_offset() {
+        log.delete_records(start)?;
+    }
+    Ok(())
+}
+
+/// Appends the batches that were fetched for `end`, from a log between `start` and `source_end`. Returns the new end.
 pub(super) fn append(
     led: &Led,
     log: &mut Log,
-    (end, start): (Offset, Offset),
+    (end, start, source_end): (Offset, Offset, Offset),
     records: &Bytes,
     now: Millis,
 ) -> Result<Offset, Halt> {
     if log.log_end_offset() != end {
         return Err(Halt::Problem("The log has changed during a fetch.".to_owned()));
     }
+    let epoch = log.view().epochs().epoch_for_offset(end - 1).unwrap_or(NONE);
     // First, because on a full disk only deleted records make room.
-    let start = start.min(log.view().high_watermark());
-    if start > log.log_start_offset() {
-        log.delete_records(start)?;
-    }
-    let mut first = None;
-    for batch in split(records) {
-        match batch {
-            Ok(batch) if !OFFSETS.contains(&batch.header().base_offset) => {
-                return Err(
-                    led.fail(format!("A batch behind offset {end} has an impossible offset."))
-                );
-            }
-            Ok(batch) => first = first.or(Some(*batch.header())),
-            Err(RecordsError::OldMagic(magic)) => {
-                return Err(led.fail(format!(
-                    "The source has records of the old format {magic} from about offset {end} on."
-                )));
-            }
-            Err(error) => return Err(Halt::Problem(format!("The source's records: {error}"))),
-        }
-    }
-    let Some(first) = first else { return Ok(end) };
+    adopt_start(log, start)?;
+    let (first, size) = match sound_part(records, Point { offset: end, epoch }, source_end) {
+        Ok(Some(sound)) => sound,
+        Ok(None) => return Ok(end),
+        Err(Flaw::ForNow(why)) => return Err(Halt::Problem(why)),
+        Err(Flaw::ForGood(why)) => return Err(led.fail(why)),
+    };
+    let records = &records.slice(..size);
     if first.base_offset < end {
         // The source's log may start within a batch (DeleteRecords). An empty log then begins with the whole batch.
         if log.log_start_offset() < end || first.last_offset() < end {

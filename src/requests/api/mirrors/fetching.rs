@@ -10,9 +10,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::{Notify, watch};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::copying::{agree, append, check, locate, realign};
+use super::checking::OFFSETS;
+use super::copying::{adopt_start, agree, append, check, locate, realign};
 use super::leading::{self, Halt, Led};
 use crate::api::context::Context;
 use crate::client::mirrors::state::Phase;
@@ -37,6 +38,10 @@ const RESPONSE_BYTES_MAX: i32 = 16 << 20;
 const PARTITION_BYTES_MAX: i32 = 4 << 20;
 /// The pause of a partition after a problem, and of the fetcher after a lost connection.
 const PAUSE: Duration = Duration::from_millis(250);
+/// The pause of a partition whose records could not be appended, since each attempt fetches them again.
+const RECORDS_PAUSE: Duration = Duration::from_secs(2);
+/// The least time from a fetch without progress to the next one. A source may answer without waiting.
+const IDLE_FETCH_MIN: Duration = Duration::from_millis(20);
 /// The pause after a refused login, which must not lock the user out.
 const LOGIN_PAUSE: Duration = Duration::from_secs(5);
 /// How long no record must have come before a partition offers to stop in order.
@@ -74,6 +79,8 @@ struct Slot {
     end: Option<Offset>,
     /// The source's high watermark, once it has named one for `end`.
     source_end: Option<Offset>,
+    /// The source's log start offset in the same answer.
+    source_start: Offset,
     retry_at: Instant,
     records_at: Instant,
 }
@@ -86,6 +93,8 @@ struct Fetcher {
     asked: BTreeMap<TopicIdPartition, TopicId>,
     /// The version of the session's requests.
     version: i16,
+    /// The number of full requests so far.
+    turn: usize,
     reports: Vec<AlterConfigsResource>,
 }
 
@@ -96,6 +105,7 @@ pub(super) async fn run(shared: Arc<Shared>, address: String, mut jobs: watch::R
         session: Session::default(),
         asked: BTreeMap::new(),
         version: 0,
+        turn: 0,
         reports: Vec::new(),
     };
     loop {
@@ -126,6 +136,7 @@ impl Fetcher {
                     job: job.clone(),
                     end: None,
                     source_end: None,
+                    source_start: 0,
                     retry_at: now,
                     records_at: now,
                 });
@@ -165,6 +176,7 @@ impl Fetcher {
                 }
             } else {
                 self.fetch(&connection).await?;
+                self.adopt_starts().await;
                 self.note_contact().await;
                 self.report().await;
             }
@@ -262,7 +274,14 @@ impl Fetcher {
         if std::mem::replace(&mut self.version, version) != version {
             self.session.failed(None);
         }
-        let outline = self.session.next(wanted.into_iter());
+        let mut outline = self.session.next(wanted.into_iter());
+        if outline.session_epoch == 0 {
+            // Without a session the source fills its answer in this order, and only the first partition gets a batch
+            // above the limits.
+            let first = self.turn % outline.asked.len().max(1);
+            outline.asked.rotate_left(first);
+            self.turn = self.turn.wrapping_add(1);
+        }
         let before = std::mem::replace(&mut self.asked, ids);
         Ok(fetch_request(outline, &self.asked, &before))
     }
@@ -272,13 +291,14 @@ impl Fetcher {
         // About a second's worth, so that a throttled link flows evenly.
         request.max_bytes =
             i32::try_from(self.shared.rate).unwrap_or(i32::MAX).min(RESPONSE_BYTES_MAX);
+        let sent_at = Instant::now();
         let response = connection.send(&request, self.version).await?;
         if response.error_code != 0 {
             self.session.failed(ErrorCode::from_code(response.error_code));
             return ClientError::check(response.error_code, None);
         }
         self.session.answered(response.session_id);
-        let mut bytes = 0;
+        let (mut bytes, mut has_moved) = (0, false);
         for topic in response.responses {
             let is_meant = |slot: &&Slot| match self.version >= 13 {
                 true => slot.job.source_topic == topic.topic_id,
@@ -288,11 +308,21 @@ impl Fetcher {
             let Some(ours) = ours else { continue };
             for data in topic.partitions {
                 let id = TopicIdPartition { partition: data.partition_index, ..ours };
-                bytes += data.records.as_ref().map_or(0, Bytes::len);
-                if let Err(halt) = self.take(connection, id, data).await {
-                    self.halt(id, halt);
+                let size = data.records.as_ref().map_or(0, Bytes::len);
+                bytes += size;
+                match self.take(connection, id, data).await {
+                    Ok(has_grown) => has_moved |= has_grown,
+                    Err(halt) => {
+                        self.halt(id, halt);
+                        if let Some(slot) = self.slots.get_mut(&id).filter(|_| size > 0) {
+                            slot.retry_at = Instant::now() + RECORDS_PAUSE;
+                        }
+                    }
                 }
             }
+        }
+        if !has_moved {
+            sleep_until(sent_at + IDLE_FETCH_MIN).await;
         }
         let Shared { context, quota, rate, .. } = &*self.shared;
         if *rate < i64::MAX {
@@ -302,33 +332,52 @@ impl Fetcher {
         Ok(())
     }
 
-    /// Handles the source's answer for one partition.
+    /// Handles the source's answer for one partition. True if its log has grown.
     async fn take(
         &mut self,
         connection: &Connection,
         id: TopicIdPartition,
         data: PartitionData,
-    ) -> Result<(), Halt> {
-        let Some(slot) = self.slots.get_mut(&id) else { return Ok(()) };
-        let (Some(end), context) = (slot.end, &self.shared.context) else { return Ok(()) };
+    ) -> Result<bool, Halt> {
+        let Some(slot) = self.slots.get_mut(&id) else { return Ok(false) };
+        let (Some(end), context) = (slot.end, &self.shared.context) else { return Ok(false) };
         if data.error_code == ErrorCode::OffsetOutOfRange.code() {
             return Err(realign(context, connection, &slot.job, end).await.unwrap_or_else(|it| it));
         }
         check(data.error_code)?;
         let (records, start) = (data.records.unwrap_or_default(), data.log_start_offset);
-        let now = context.clock.now();
-        slot.job.led.progress.lock().source_end = Some(data.high_watermark);
+        let (now, source_end) = (context.clock.now(), data.high_watermark);
+        if !OFFSETS.contains(&source_end) {
+            return Err(Halt::Problem(format!(
+                "The source says that its log ends at {source_end}."
+            )));
+        }
+        slot.job.led.progress.lock().source_end = Some(source_end);
         if !records.is_empty() {
             slot.records_at = Instant::now();
-        }
-        let view = slot.job.led.replica.open_view();
-        if !records.is_empty() || view.is_none_or(|view| view.log_start_offset() < start) {
-            let work =
-                move |led: &Led, log: &mut Log| append(led, log, (end, start), &records, now);
+            let offsets = (end, start, source_end);
+            let work = move |led: &Led, log: &mut Log| append(led, log, offsets, &records, now);
             slot.end = Some(slot.job.led.with_log(work).await?);
         }
-        slot.source_end = Some(data.high_watermark);
-        Ok(())
+        (slot.source_start, slot.source_end) = (start, Some(source_end));
+        Ok(slot.end != Some(end))
+    }
+
+    /// Deletes what the source has deleted. A session tells that once, perhaps before the records are committed here.
+    async fn adopt_starts(&mut self) {
+        let is_due = |slot: &&Slot| {
+            let view = slot.source_end.and_then(|_| slot.job.led.replica.open_view());
+            view.is_some_and(|it| {
+                it.log_start_offset() < slot.source_start.min(it.high_watermark())
+            })
+        };
+        let due = self.slots.values().filter(is_due);
+        let due: Vec<_> = due.map(|slot| (slot.job.led.clone(), slot.source_start)).collect();
+        for (led, start) in due {
+            if let Err(halt) = led.with_log(move |_, log| adopt_start(log, start)).await {
+                self.halt(led.replica.id, halt);
+            }
+        }
     }
 
     /// Notes that the source has answered, also for the partitions without news, and offers to stop the quiet ones.
@@ -347,19 +396,26 @@ impl Fetcher {
             }
         }
         for led in drained {
-            let offering = led.with_log(|led, log| {
-                let is_open = log.producers().oldest_transaction().is_some();
-                Ok((!is_open).then(|| led.stop(log)))
+            let offering = led.with_log(|led, log| match obstacle(log) {
+                Some(text) => Ok(text),
+                None => Err(led.stop(log)),
             });
             match offering.await {
-                Ok(Some(halt)) | Err(halt) => self.halt(led.replica.id, halt),
-                Ok(None) => {
-                    let text = "It waits for the end of a transaction at the source.";
-                    led.progress.lock().problem = Some(text.to_owned());
-                }
+                Ok(text) => led.progress.lock().problem = Some(text.to_owned()),
+                Err(halt) => self.halt(led.replica.id, halt),
             }
         }
     }
+}
+
+/// The reason why a log that has all records of the source cannot stop in order yet.
+fn obstacle(log: &Log) -> Option<&'static str> {
+    if log.producers().oldest_transaction().is_some() {
+        return Some("It waits for the end of a transaction at the source.");
+    }
+    // The next leader may lack the others, and fetches nothing after the stop.
+    let is_committed = log.view().high_watermark() >= log.log_end_offset();
+    (!is_committed).then_some("It waits until enough replicas have its last records.")
 }
 
 /// `ids` and `former_ids` have the source's topic ids, of the partitions to fetch and of those to forget.
@@ -402,5 +458,30 @@ fn fetch_request(
         topics,
         forgotten_topics_data: outline.forgotten.into_iter().map(forgotten).collect(),
         ..Default::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+    use crate::log::OpenOptions;
+    use crate::log::files::memory::MemoryFiles;
+    use crate::log::settings::LogSettings;
+    use crate::types::TopicPartition;
+    use crate::wire::records::BatchBuilder;
+
+    #[test]
+    fn a_stop_in_order_waits_until_the_records_are_committed() {
+        let (files, name) = (Arc::new(MemoryFiles::new()), TopicPartition::new("t", 0));
+        let (settings, options) = (Arc::new(LogSettings::default()), OpenOptions::default());
+        let mut log = Log::open(files, Path::new("/t-0"), name, settings, &options).unwrap();
+        let mut batch = BatchBuilder::new().base_offset(0).partition_leader_epoch(4);
+        batch.append(0, None, Some(b"a"));
+        log.append_as_follower(&batch.build(), 4, 0).unwrap();
+        assert!(obstacle(&log).is_some());
+        log.set_high_watermark(1);
+        assert_eq!(obstacle(&log), None);
     }
 }

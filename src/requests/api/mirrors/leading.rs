@@ -156,6 +156,8 @@ impl Led {
         let moving = self.with_log_aside(move |led, log| {
             led.progress.lock().cut_in = Some(led.leader_epoch);
             move_end(log, offset, now)?;
+            // If another epoch has begun meanwhile, followers may have named their former ends in it.
+            led.progress.lock().cut_in = Some(log.view().leadership().1);
             if let Some(logs) = logs {
                 logs.truncated(led.replica.log_dir(), &led.replica.name, log.offsets())?;
             }

@@ -21,6 +21,7 @@
 //!   is copied: an absent replica could have other records under the same epochs.
 
 pub mod actor;
+mod checking;
 mod copying;
 mod dispatching;
 mod fetching;

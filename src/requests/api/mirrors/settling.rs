@@ -16,11 +16,13 @@ use crate::types::Millis;
 
 /// The pause between two rounds while a partition is not settled.
 const PAUSE: Duration = Duration::from_millis(50);
+/// A round without a report waits longer than the one before, up to this time: a replica may be away for days.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The most markers in one write.
 const MARKERS_MAX: usize = 10_000;
 
 pub(super) async fn run(context: Arc<Context>) {
-    let mut shown = context.shown.subscribe();
+    let (mut shown, mut longer) = (context.shown.subscribe(), Duration::ZERO);
     loop {
         let (mut reports, mut is_busy) = (Vec::new(), false);
         let all = leading::led(&context, &context.image(), |it| it.phase != Phase::Paused);
@@ -37,9 +39,12 @@ pub(super) async fn run(context: Arc<Context>) {
             is_busy = true;
             led.note(halt.unwrap_or_else(|halt| halt), &mut reports);
         }
+        let is_waiting = is_busy && reports.is_empty();
         leading::send(&context, reports).await;
+        longer = if is_waiting { (longer + PAUSE / 10).min(PAUSE_MAX) } else { Duration::ZERO };
         if is_busy {
             tokio::time::sleep(PAUSE).await;
+            let _ = tokio::time::timeout(longer, shown.changed()).await;
         } else if shown.changed().await.is_err() {
             return;
         }

@@ -536,3 +536,20 @@ fn a_copy_of_a_compacted_log_keeps_the_starts_of_its_epochs() {
     assert_eq!(copy.view().epochs(), source.view().epochs());
     assert_eq!(crate::log::epochs::read(&other, dir()).unwrap(), source.view().epochs());
 }
+
+#[test]
+fn an_epoch_without_records_gives_way_to_batches_of_an_earlier_one() {
+    let mut log = open(&memory(), LogSettings::default());
+    let follow = |log: &mut Log, offset: Offset, epoch: i32| {
+        let mut batch = BatchBuilder::new().base_offset(offset).partition_leader_epoch(epoch);
+        batch.append(NOW, None, Some(b"a"));
+        log.append_as_follower(&batch.build(), 20, NOW).unwrap();
+    };
+    follow(&mut log, 0, 3);
+    follow(&mut log, 1, 5);
+    log.assign_epoch(15, 2).unwrap();
+    follow(&mut log, 2, 5);
+    let epochs = log.view().epochs();
+    let starts: Vec<_> = epochs.entries().iter().map(|it| (it.epoch, it.start_offset)).collect();
+    assert_eq!(starts, [(3, 0), (5, 1)]);
+}
