@@ -14,7 +14,7 @@ use super::image::Image;
 use super::topics::TopicImage;
 use crate::client::mirrors::link::Link;
 use crate::client::mirrors::state::{Mirror, Phase, Stored};
-use crate::types::{PartitionId, TopicId};
+use crate::types::{Offset, PartitionId, TopicId};
 
 /// The start of all names.
 pub const MIRROR: &str = "vltava.mirror:";
@@ -75,6 +75,14 @@ pub fn mirror_of(image: &Image, id: TopicId) -> Option<Mirror> {
 pub fn is_mirrored(image: &Image, topic: &str) -> bool {
     let mirror = image.topics.id(topic).and_then(|id| mirror_of(image, id));
     mirror.is_some_and(|mirror| mirror.phase != Phase::Stopped)
+}
+
+/// The offsets behind the mirrored records of a topic's partitions; none unless its mirror is stopped.
+pub fn mirrored_ends(image: &Image, topic: &str) -> Option<BTreeMap<PartitionId, Offset>> {
+    let topic = image.topics.by_name(topic)?;
+    let is_stopped = mirror_of(image, topic.id)?.phase == Phase::Stopped;
+    let end = |(number, stored): (PartitionId, Stored)| Some((number, stored.stop?.at.offset));
+    is_stopped.then(|| all_stored(image, topic).into_iter().filter_map(end).collect())
 }
 
 /// All topics that are or were mirrored.

@@ -22,7 +22,12 @@ impl PartitionManager {
         {
             self.settings.warn_of_missing_tier(topic);
         }
-        ReplicaSettings { is_mirrored: mirrors::is_mirrored(image, topic), ..settings }
+        let mirrored_ends = mirrors::mirrored_ends(image, topic).map(Arc::new);
+        ReplicaSettings {
+            is_mirrored: mirrors::is_mirrored(image, topic),
+            mirrored_ends,
+            ..settings
+        }
     }
 
     /// Gives the replicas their new settings. There are few configurations beside topics, and they rarely change, so

@@ -11,7 +11,7 @@ use crate::config::{Compression, Config, LogConfig, TimestampType};
 use crate::log::settings::{LogSettings, TierSettings};
 use crate::metadata::own_settings::NO_MASTER_KEY;
 use crate::remote_log::{REMOTE_LOG_TOPIC, SYSTEM_IS_OFF};
-use crate::types::{Millis, PartitionId, is_internal_topic};
+use crate::types::{Millis, Offset, PartitionId, is_internal_topic};
 use crate::wire::compression::{self, Codec};
 use crate::wire::records;
 
@@ -26,6 +26,8 @@ pub struct ReplicaSettings {
     pub replication: Limits,
     /// Whether its records come from another cluster, so that it refuses all others.
     pub is_mirrored: bool,
+    /// After the stop of a mirror: the offsets at which the partitions' own records begin.
+    pub mirrored_ends: Option<Arc<BTreeMap<PartitionId, Offset>>>,
 }
 
 impl ReplicaSettings {
@@ -36,7 +38,7 @@ impl ReplicaSettings {
             isr_min: usize::try_from(config.min_insync_replicas).unwrap_or(1),
             lag_max_ms: broker.replica_lag_time_max_ms(),
         };
-        Self { config, log, replication, is_mirrored: false }
+        Self { config, log, replication, is_mirrored: false, mirrored_ends: None }
     }
 
     /// The same with the master key that the topic had, if its setting is missing now; or with plain records, if

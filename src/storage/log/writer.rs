@@ -284,6 +284,11 @@ impl Log {
         self.producers.active()
     }
 
+    /// Has the leader of `leader_epoch` forget the producers of the mirrored records before `offset`.
+    pub fn forget_producers_before(&mut self, offset: Offset, leader_epoch: LeaderEpoch) {
+        self.producers.forget_before(offset, leader_epoch);
+    }
+
     /// The state of the producers.
     pub const fn producers(&self) -> &Producers {
         &self.producers

@@ -204,7 +204,7 @@ impl PartitionActor {
         let (replica, (leads, epoch)) = (&self.spec.replica, log.view().leadership());
         self.uncommitted.enter(epoch, log);
         let has_enough = replica.has_enough_in_sync();
-        let is_mirrored = replica.settings().is_mirrored;
+        let is_mirrored = prepare_mirror(replica, log);
         for append in appends {
             // At this time, because the leadership may have changed while the append waited.
             let checked = replica.check_leader(append.leader_epoch);
@@ -269,6 +269,18 @@ impl PartitionActor {
             }
         }));
     }
+}
+
+/// Has the leader of a stopped mirror forget the producers of its source. True if the topic is still mirrored.
+fn prepare_mirror(replica: &Replica, log: &mut Log) -> bool {
+    let settings = replica.settings();
+    let ends = settings.mirrored_ends.as_ref();
+    if let Some(end) = ends.and_then(|ends| ends.get(&replica.id.partition))
+        && let (true, epoch) = log.view().leadership()
+    {
+        log.forget_producers_before(*end, epoch);
+    }
+    settings.is_mirrored
 }
 
 /// Producers try again many times a second, so a shortage is logged once until the log has grown.

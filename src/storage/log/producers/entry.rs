@@ -114,6 +114,14 @@ impl ProducerEntry {
         }
     }
 
+    /// Removes the batches before `offset`. False if the entry had no others, and has no open transaction.
+    pub(super) fn keep_from(&mut self, offset: Offset) -> bool {
+        let gone = self.batches().iter().take_while(|batch| batch.last_offset < offset).count();
+        self.batches.rotate_left(gone);
+        self.count -= gone as u8;
+        gone == 0 || self.count > 0 || self.txn_first_offset.is_some()
+    }
+
     /// Adds a batch of the present epoch.
     pub fn remember(&mut self, batch: AppendedBatch) {
         if usize::from(self.count) == BATCHES_MAX {

@@ -136,6 +136,8 @@ pub struct Producers {
     completed_before: usize,
     /// The offset of the last record of all producers at the last [`Producers::expire`].
     latest: Option<Offset>,
+    /// The leader epoch of the last [`Producers::forget_before`].
+    forgotten_in: Option<LeaderEpoch>,
     /// The questions to transaction coordinators. They are not in the snapshots, and are asked again after a start.
     verifications: Verifications,
 }
@@ -345,6 +347,15 @@ impl Producers {
             !is_expired(entry, now, expiration_ms) || entry.last_offset() > before
         });
         self.verifications.expire(now, expiration_ms);
+    }
+
+    /// Forgets the batches before `offset`, once in each leader epoch. They were mirrored from another cluster, whose
+    /// producers may have the ids of this one's. The markers of a stop miss a producer that had expired on that leader,
+    /// and compaction removes them: a replica that reads its log again would take new records for duplicates.
+    pub(super) fn forget_before(&mut self, offset: Offset, leader_epoch: LeaderEpoch) {
+        if self.forgotten_in.replace(leader_epoch) != Some(leader_epoch) {
+            self.entries.retain(|_, entry| entry.keep_from(offset));
+        }
     }
 
     /// The producers by id, in no particular order.

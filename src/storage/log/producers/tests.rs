@@ -304,3 +304,17 @@ fn a_marker_records_the_epoch_of_its_coordinator() {
     end(&mut producers, 0, 0).unwrap();
     assert_eq!(producers.ended_by(1), 0);
 }
+
+#[test]
+fn mirrored_batches_are_no_duplicates_of_own_ones() {
+    let mut producers = Producers::default();
+    // Both producers of the source have namesakes here, and the second of these has written at offset 3.
+    for (id, sequence, offset) in [(1, 0, 0), (2, 0, 1), (2, 1, 2), (2, 0, 3)] {
+        producers.replay(&header(id, 0, sequence, offset, 1), None);
+    }
+    producers.forget_before(3, 16);
+    assert_eq!(stage(&mut producers, &header(1, 0, 0, 4, 1)), Ok(Staged::Fresh));
+    let again = stage(&mut producers, &header(2, 0, 0, 5, 1));
+    assert!(matches!(again, Ok(Staged::Duplicate(known)) if known.last_offset == 3));
+    assert_eq!(stage(&mut producers, &header(2, 0, 1, 5, 1)), Ok(Staged::Fresh));
+}
