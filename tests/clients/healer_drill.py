@@ -78,7 +78,7 @@ class Site(Brokers):
         def are_up() -> bool:
             try:
                 return len(self.ask("Metadata", 9, {"topics": []})["brokers"]) == count
-            except OSError:
+            except (OSError, EOFError):
                 return False
 
         until("the brokers serve", are_up)
@@ -128,7 +128,7 @@ class Load:
         found: list[int] = []
         ended: set[int] = set()
         deadline = time.monotonic() + 120
-        with closing(self.site.consumer(log_level=0)) as consumer:
+        with closing(self.site.consumer()) as consumer:
             consumer.assign([TopicPartition(self.topic, partition, 0) for partition in range(self.count)])
             while len(ended) < self.count or len(found) < self.sent:
                 assert time.monotonic() < deadline, f"only {len(found)} of {self.sent} records are there"
