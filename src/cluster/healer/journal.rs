@@ -10,6 +10,7 @@
 
 use std::collections::BTreeSet;
 
+use crate::config::Config;
 use crate::types::{NodeId, TopicPartition};
 
 /// The name of the setting.
@@ -19,6 +20,7 @@ pub const KEY: &str = "healer.journal";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Cause {
     Gone,
+    Failed,
     Disk,
     Empty,
     Load,
@@ -28,6 +30,7 @@ impl Cause {
     const fn name(self) -> &'static str {
         match self {
             Self::Gone => "gone",
+            Self::Failed => "failed",
             Self::Disk => "disk",
             Self::Empty => "empty",
             Self::Load => "load",
@@ -48,7 +51,7 @@ impl Move {
     fn parse(entry: &str) -> Option<Self> {
         let parts: Vec<&str> = entry.split(':').collect();
         let [name, topic, partition, from, to] = parts[..] else { return None };
-        let causes = [Cause::Gone, Cause::Disk, Cause::Empty, Cause::Load];
+        let causes = [Cause::Gone, Cause::Failed, Cause::Disk, Cause::Empty, Cause::Load];
         Some(Self {
             cause: causes.into_iter().find(|cause| cause.name() == name)?,
             place: TopicPartition::new(topic, partition.parse().ok()?),
@@ -61,6 +64,7 @@ impl Move {
     pub(super) fn reason(&self) -> String {
         match self.cause {
             Cause::Gone => format!("broker {} is gone", self.from),
+            Cause::Failed => format!("a log directory of broker {} has failed", self.from),
             Cause::Disk => format!("a disk of broker {} is too full", self.from),
             Cause::Empty => format!("broker {} is new and lacks its share", self.to),
             Cause::Load => format!("broker {} has much more traffic than the average", self.from),
@@ -113,9 +117,36 @@ pub fn moves_to(entries: &[String], place: &TopicPartition, broker: NodeId) -> b
     })
 }
 
+/// Whether two configurations differ in the journal and in no other dynamic setting.
+pub fn is_only_change(before: &Config, after: &Config) -> bool {
+    let (old, new) = (before.overlay_given(), after.overlay_given());
+    let is_other = |(key, _): &(&String, &String)| key.as_str() != KEY;
+    old.default.get(KEY) != new.default.get(KEY)
+        && old.broker == new.broker
+        && old.default.iter().filter(is_other).eq(new.default.iter().filter(is_other))
+}
+
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::*;
+    use crate::config::Overlay;
+
+    #[test]
+    fn a_change_of_the_journal_alone_is_told_from_others() {
+        let with = |journal: &str, bytes: &str| {
+            let settings = [(KEY, journal), ("log.retention.bytes", bytes)];
+            let settings =
+                BTreeMap::from(settings.map(|(key, value)| (key.to_owned(), value.to_owned())));
+            Config::combined([("log.dirs", "/data")])
+                .with_overlay(Overlay::new(Some(&settings), None))
+        };
+        let before = with("gone:1", "5");
+        assert!(is_only_change(&before, &with("gone:2", "5")));
+        assert!(!is_only_change(&before, &with("gone:2", "6")));
+        assert!(!is_only_change(&before, &with("gone:1", "6")));
+    }
 
     #[test]
     fn a_journal_survives_its_text_and_names_the_throttled_replicas() {

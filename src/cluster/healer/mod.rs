@@ -1,5 +1,5 @@
-//! The healer: moves replicas when a broker is gone, a disk is too full, a new broker is empty, or the load is uneven.
-//! These are its decisions; `node::healer_actor` carries them out beside the active controller.
+//! The healer: moves replicas when a broker is gone, a disk is too full or has failed, a new broker is empty, or the
+//! load is uneven. These are its decisions; `node::healer_actor` carries them out beside the active controller.
 //!
 //! ```text
 //! broker: load ── heartbeat ──▶ shared ──▶ view ──▶ machine ──▶ journal, reassignments ──▶ controller

@@ -30,6 +30,7 @@ pub struct Settings {
     pub(super) imbalance_percent: u64,
     pub(super) lost_percent: usize,
     pub(super) moves_max: usize,
+    pub(super) bytes_per_second: u64,
     pub(super) excluded: Vec<String>,
 }
 
@@ -52,6 +53,7 @@ impl Settings {
             imbalance_percent: config.healer_load_imbalance_percent().unsigned_abs().into(),
             lost_percent: usize::try_from(config.healer_lost_max_percent()).unwrap_or(0),
             moves_max: usize::try_from(config.healer_moves_max()).unwrap_or(1),
+            bytes_per_second: config.healer_bytes_per_second().unsigned_abs(),
             excluded: config.healer_exclude_topics().to_vec(),
         }
     }

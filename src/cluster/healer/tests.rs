@@ -347,6 +347,64 @@ fn one_busy_partition_is_not_passed_around() {
 }
 
 #[test]
+fn only_the_replicas_of_a_failed_log_directory_are_replaced() {
+    let mut model = Model::new(&[""; 4], 3);
+    let before = model.held(2);
+    for partition in model.view.layout.partitions.values_mut().step_by(4) {
+        partition.in_sync.retain(|id| *id != 2);
+        partition.offline.push(2);
+    }
+    model.run(4);
+    assert!(model.begun.is_empty() && model.says(Kind::Waits, "log directory of broker 2"));
+    model.run(10);
+    assert_eq!((model.begun.len(), model.held(2)), (6, before - 6));
+    model.assert_whole();
+}
+
+#[test]
+fn no_move_begins_that_its_rate_cannot_end() {
+    let mut model = Model::new(&[""; 4], 3);
+    (model.is_slow, model.settings.imbalance_percent) = (true, 0);
+    // The rate is 20 MiB/s: a broker takes one partition at a time, and nobody takes partition 1.
+    for number in 0..24 {
+        let rate = if number == 1 { 30 * MB } else { 8 * MB };
+        model.rates.insert(TopicPartition::new("t", number), (rate, 0));
+    }
+    model.set_serving(4, false);
+    model.settings.moves_max = 10;
+    model.run(10);
+    let targets: BTreeSet<NodeId> = model.begun.iter().map(|(.., to)| *to).collect();
+    assert_eq!((model.begun.len(), targets.len()), (3, 3));
+    model.is_slow = false;
+    model.run(30);
+    assert!(model.held(4) == 1 && model.says(Kind::Stuck, "healer.bytes.per.second"));
+}
+
+#[test]
+fn a_move_for_balance_that_stalls_is_cancelled() {
+    let mut model = Model::new(&[""; 4], 3);
+    model.is_slow = true;
+    model.set_serving(5, true);
+    model.run(14);
+    assert_eq!((model.begun.len(), model.last.status.cancelled), (3, 0));
+    model.run(4);
+    assert_eq!(model.last.status.cancelled, 3);
+}
+
+#[test]
+fn a_broker_that_is_not_registered_is_replaced_before_one_that_is() {
+    let mut model = Model::new(&[""; 7], 3);
+    model.set_serving(1, false);
+    model.set_serving(2, false);
+    model.view.layout.brokers.remove(&2);
+    model.run(30);
+    let first = TopicPartition::new("t", 0);
+    let sources =
+        model.begun.iter().filter(|(place, ..)| *place == first).map(|(_, from, _)| *from);
+    assert_eq!(sources.collect::<Vec<_>>(), [2, 1]);
+}
+
+#[test]
 fn plans_for_a_cluster_of_forty_brokers_are_complete() {
     let (well, hurt) = (large_cluster(40, 2_000, false), large_cluster(40, 2_000, true));
     let emptied = plan(&hurt.layout, &Wish { off: [1].into(), ..Wish::default() });

@@ -96,6 +96,15 @@ impl View {
         self.layout.partitions.get(place).map_or(0, |partition| partition.bytes)
     }
 
+    /// The bytes a second that a new replica of a partition must copy merely to keep its distance.
+    pub(super) fn rate_in(&self, place: &TopicPartition) -> u64 {
+        let staying = self.layout.partitions.get(place).into_iter().flat_map(|one| &one.replicas);
+        let leaving = self.moving.get(place).into_iter().flat_map(|one| &one.removing);
+        let reported =
+            staying.chain(leaving).filter_map(|id| self.loads.get(id)?.replicas.get(place));
+        reported.map(|replica| replica.rate_in).sum()
+    }
+
     /// The bytes of a partition that a broker does not have yet.
     pub(super) fn lacking(&self, place: &TopicPartition, id: NodeId) -> u64 {
         let replica = self.loads.get(&id).and_then(|load| load.replicas.get(place));

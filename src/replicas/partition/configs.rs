@@ -7,6 +7,7 @@ use super::manager_actor::PartitionManager;
 use super::replica::Replica;
 use super::settings::ReplicaSettings;
 use crate::config::Config;
+use crate::healer::journal;
 use crate::metadata::{Image, mirrors, own_settings};
 
 impl PartitionManager {
@@ -29,7 +30,9 @@ impl PartitionManager {
     /// all are compared.
     pub(super) fn apply_configs(&mut self, before: &Image, image: &Image) {
         let config = self.spec.config.load_full();
-        let broker_changed = !Arc::ptr_eq(&config, &self.config);
+        // The healer writes its journal every few seconds while it works, and no log depends on that.
+        let broker_changed =
+            !Arc::ptr_eq(&config, &self.config) && !journal::is_only_change(&self.config, &config);
         let same_mirrors = image.configs.copies().ptr_eq(before.configs.copies());
         if !broker_changed && same_mirrors && image.configs.is_same(&before.configs) {
             return;

@@ -329,12 +329,16 @@ fn pause_after(spec: &FetcherSpec, replica: &Replica, bytes: usize) -> Millis {
     let throttled = &settings.config.follower_replication_throttled_replicas;
     let config = spec.config.load();
     // Both lists are empty almost always.
-    let rate = if quota::names(throttled, replica.name.partition, config.node_id()) {
-        config.follower_replication_throttled_rate()
-    } else if journal::moves_to(config.healer_journal(), &replica.name, config.node_id()) {
-        config.healer_bytes_per_second()
-    } else {
-        return 0;
+    let named = quota::names(throttled, replica.name.partition, config.node_id())
+        .then(|| config.follower_replication_throttled_rate());
+    let moves = config.healer_journal();
+    let rate = match named {
+        _ if journal::moves_to(moves, &replica.name, config.node_id()) => {
+            config.healer_bytes_per_second().min(named.unwrap_or(i64::MAX))
+        }
+        // A list that has outlived its rate would clear the debt of the healer's moves.
+        Some(rate) if rate < i64::MAX || moves.is_empty() => rate,
+        _ => return 0,
     };
     spec.quota.spend(bytes, rate, spec.clock.monotonic()).min(PAUSE_MAX_MS)
 }

@@ -26,6 +26,11 @@ impl PartitionCounts {
         self.topic.records_in(bytes, records);
     }
 
+    /// A mirror has fetched `bytes` of records, which its followers copy like those of producers.
+    pub fn mirrored(&self, bytes: usize) {
+        self.bytes_in.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+
     /// A fetch request has been answered with `bytes` of records.
     pub fn fetched(&self, bytes: usize) {
         if bytes > 0 {

@@ -9,6 +9,7 @@ use actix::{Actor, ActorContext, ActorFutureExt, AsyncContext, Context, Handler,
 
 use super::parts::NodeParts;
 use crate::blocking::spawn_blocking;
+use crate::client::healer::{Kind, Line};
 use crate::clock::Clock;
 use crate::controller::requests::{Exchange, RequestContext};
 use crate::error::ErrorCode;
@@ -93,8 +94,10 @@ async fn run(parts: Arc<NodeParts>) {
         let pause_ms = if is_soon { interval_ms.min(BUSY_MS) } else { interval_ms };
         tokio::time::sleep(Duration::from_millis(pause_ms.unsigned_abs())).await;
         let (settings, now) = (settings_of(&parts), parts.clock.monotonic());
-        let reports = shared.reports_since(now - 3 * settings.interval_ms - REPORT_SLACK_MS);
         let (active, image) = (active_epoch(&parts), parts.image.load_full());
+        let oldest = now - 3 * settings.interval_ms - REPORT_SLACK_MS;
+        let reports =
+            shared.reports_since(oldest, |id| image.cluster.broker(id).map(|known| known.epoch));
         if active != epoch {
             (healer, epoch, is_busy) = (Healer::default(), active, false);
             *shared.status.lock() = None;
@@ -120,6 +123,11 @@ async fn run(parts: Arc<NodeParts>) {
         if let Err(code) = carry_out(&parts, &image, &step, &mut healer).await {
             tracing::debug!(?code, "the controller has not taken the healer's changes");
             healer.interrupted(&step);
+            if code == ErrorCode::InvalidConfig {
+                let reason = "the controller refuses the journal, so no move begins";
+                step.status.lines.push(Line::new(Kind::Stuck, reason, "its log has the reason"));
+                step.is_busy = false;
+            }
         }
         for event in &step.events {
             tracing::info!("the healer {event}");
@@ -136,6 +144,10 @@ async fn carry_out(
     step: &Step,
     healer: &mut Healer,
 ) -> Result<(), ErrorCode> {
+    // The image of a new controller may have lacked the latest moves, which a new journal would then disown.
+    if journal_of(&parts.image.load()) != journal_of(before) {
+        return Err(ErrorCode::InvalidUpdateVersion);
+    }
     if let Some(text) = &step.journal {
         write_journal(parts, text).await?;
     }

@@ -96,7 +96,11 @@ fn report(parts: &NodeParts, before: &Known, window_ms: Millis) -> Known {
         readings.size = size.or_else(|| {
             Some((parts.logs.size_at_rest(replica.log_dir(), &replica.name).ok()?, now))
         });
-        let (bytes_in, bytes_out) = replica.traffic().bytes_in_and_out();
+        let (bytes_in, bytes_out) = match replica.traffic().bytes_in_and_out() {
+            // Followers copy only references: all the traffic is the leader's, as that of consumers is.
+            (bytes_in, bytes_out) if replica.is_diskless() => (0, bytes_in + bytes_out),
+            both => both,
+        };
         let one = ReplicaLoad {
             bytes: readings.size.map_or(0, |(bytes, _)| bytes),
             rate_in: readings.rate_in.read(bytes_in, now, window_ms),

@@ -4,7 +4,7 @@
 //! only if it lacks a replica and no other broker can take one.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::disks::Disks;
 use super::memory::Memory;
@@ -42,6 +42,8 @@ pub(super) struct Chooser<'a> {
     /// The brokers that take replicas.
     open: BTreeSet<NodeId>,
     taken: BTreeSet<usize>,
+    /// The rate of producers for the replicas that are on their way to each broker.
+    inflow: BTreeMap<NodeId, u64>,
     limit: usize,
     pub(super) choices: Vec<Choice>,
     /// The troubles that no move mends.
@@ -62,6 +64,12 @@ impl<'a> Chooser<'a> {
             layout.serves(*id) && !layout.cordoned.contains(id) && disks.has_room(*id, 0)
         };
         let open: BTreeSet<NodeId> = layout.brokers.keys().copied().filter(takes).collect();
+        let mut inflow: BTreeMap<NodeId, u64> = BTreeMap::new();
+        for (place, moving) in &view.moving {
+            for to in &moving.adding {
+                *inflow.entry(*to).or_default() += view.rate_in(place);
+            }
+        }
         Self {
             view,
             settings,
@@ -71,6 +79,7 @@ impl<'a> Chooser<'a> {
             partitions: layout.partitions.iter().collect(),
             open,
             taken: BTreeSet::new(),
+            inflow,
             limit,
             choices: Vec::new(),
             stuck: Vec::new(),
@@ -100,6 +109,22 @@ impl<'a> Chooser<'a> {
         self.disks.has_room(to, partition.bytes) && !self.memory.has_left(place, to)
     }
 
+    /// Whether a new replica would never catch up, even with the whole rate for itself.
+    fn is_too_busy(&self, index: usize) -> bool {
+        self.view.rate_in(self.partitions[index].0) >= self.settings.bytes_per_second
+    }
+
+    /// Whether a move that begins now can end. The moves to a broker share one rate: together they leave half of it for
+    /// old records.
+    fn catches_up(&self, index: usize, to: NodeId) -> bool {
+        let (rate, budget) =
+            (self.view.rate_in(self.partitions[index].0), self.settings.bytes_per_second);
+        match self.inflow.get(&to).copied().unwrap_or(0) {
+            0 => rate < budget,
+            inflow => inflow + rate <= budget / 2,
+        }
+    }
+
     fn take(&mut self, cause: Cause, index: usize, from: NodeId, to: NodeId) {
         let (place, partition) = self.partitions[index];
         let is_handover = partition.replicas.contains(&to);
@@ -112,46 +137,79 @@ impl<'a> Chooser<'a> {
         if !is_handover {
             self.board.replace(index, from, to);
             self.disks.add(self.view, place, from, to);
+            *self.inflow.entry(to).or_default() += self.view.rate_in(place);
         }
         self.taken.insert(index);
         let planned = Move { cause, place: place.clone(), from, to };
         self.choices.push(Choice { planned, replicas, is_handover });
     }
 
-    /// Replaces the replicas of brokers that are gone. The partitions nearest to `min.insync.replicas` come first.
-    pub(super) fn replace_gone(&mut self, gone: &BTreeSet<NodeId>) {
-        let mut lost: Vec<(usize, NodeId)> = Vec::new();
+    /// Replaces the replicas of brokers that are gone, and those in the failed log directories of `failed`. The
+    /// partitions nearest to `min.insync.replicas` come first.
+    pub(super) fn replace_lost(&mut self, gone: &BTreeSet<NodeId>, failed: &BTreeSet<NodeId>) {
+        let mut lost: Vec<(usize, NodeId, Cause)> = Vec::new();
         for id in gone {
-            lost.extend(self.board.indices(*id).into_iter().map(|index| (index, *id)));
+            lost.extend(self.board.indices(*id).into_iter().map(|index| (index, *id, Cause::Gone)));
         }
-        lost.sort_by_key(|(index, _)| {
+        for id in failed {
+            let indices = self.board.indices(*id).into_iter();
+            let offline = indices.filter(|index| self.partitions[*index].1.offline.contains(id));
+            lost.extend(offline.map(|index| (index, *id, Cause::Failed)));
+        }
+        lost.sort_by_key(|(index, from, _)| {
             let (_, partition) = self.partitions[*index];
-            (partition.in_sync.len() as i64 - partition.min_in_sync as i64, partition.bytes)
+            let spare = partition.in_sync.len() as i64 - partition.min_in_sync as i64;
+            // No other replica can move while a partition names a broker that is not registered.
+            (spare, partition.bytes, self.is_registered(*from))
         });
-        for (index, from) in lost {
-            let (place, partition) = self.partitions[index];
+        for (index, from, cause) in lost {
             if self.is_spent() || !self.is_free(index) {
                 continue;
             }
-            // The rack of a broker that is not registered is not known.
-            let is_known = self.view.layout.brokers.contains_key(&from);
-            let fits = |to: NodeId| {
-                self.disks.has_room(to, partition.bytes)
-                    && (!is_known || self.board.may_move(index, from, to))
-            };
-            let best = self.board.destination(index, from, |to| fits(to) && self.admits(index, to));
-            let best = best.or_else(|| self.board.destination(index, from, fits));
-            let why = match (partition.leader, best) {
-                (Some(_), Some(to)) => {
-                    self.take(Cause::Gone, index, from, to);
-                    continue;
+            match self.replacement(index, from) {
+                Ok(to) if self.catches_up(index, to) => self.take(cause, index, from, to),
+                // Its turn comes when the target has ended other moves.
+                Ok(_) => {}
+                Err(why) => {
+                    let place = self.partitions[index].0;
+                    let trouble = Move { cause, place: place.clone(), from, to: from }.reason();
+                    let reason = format!("{trouble}, and {why}");
+                    self.stuck.push(Line::new(Kind::Stuck, reason, place.to_string()));
                 }
-                (None, _) => "partitions without a leader cannot be copied",
-                (_, None) => "no other broker with room and a fitting rack can take its replicas",
-            };
-            let reason = format!("broker {from} is gone, and {why}");
-            self.stuck.push(Line::new(Kind::Stuck, reason, place.to_string()));
+            }
         }
+    }
+
+    fn is_registered(&self, id: NodeId) -> bool {
+        self.view.layout.brokers.contains_key(&id)
+    }
+
+    /// The broker for a lost replica, or why there is none.
+    fn replacement(&self, index: usize, from: NodeId) -> Result<NodeId, &'static str> {
+        let (_, partition) = self.partitions[index];
+        if partition.leader.is_none() {
+            return Err("partitions without a leader cannot be copied");
+        }
+        if self.is_too_busy(index) {
+            return Err("partitions get records faster than healer.bytes.per.second");
+        }
+        // The rack of a broker that is not registered is not known.
+        let is_known = self.is_registered(from);
+        let fits = |to: NodeId| {
+            self.disks.has_room(to, partition.bytes)
+                && (!is_known || self.board.may_move(index, from, to))
+        };
+        let best = self.board.destination(index, from, |to| fits(to) && self.admits(index, to));
+        let best = best.or_else(|| self.board.destination(index, from, fits));
+        let to =
+            best.ok_or("no other broker with room and a fitting rack can take its replicas")?;
+        let strangers = partition.replicas.iter().filter(|id| !self.is_registered(**id));
+        if strangers.count() > 1 {
+            return Err(
+                "partitions with two brokers that are not registered need vltava rebalance",
+            );
+        }
+        Ok(to)
     }
 
     /// Takes replicas off a broker's fullest disk, the largest first. Returns whether that is to go on.
@@ -166,11 +224,18 @@ impl<'a> Chooser<'a> {
             let (place, partition) = self.partitions[index];
             let helps =
                 load.replicas.get(place).is_some_and(|one| one.is_on_fullest && one.bytes > 0);
-            if !helps || partition.leader.is_none() || !self.is_free(index) {
+            if !helps
+                || partition.leader.is_none()
+                || !self.is_free(index)
+                || self.is_too_busy(index)
+            {
                 continue;
             }
             let fits = |to| self.admits(index, to) && self.board.may_move(index, from, to);
             if let Some(to) = self.board.destination(index, from, fits) {
+                if !self.catches_up(index, to) {
+                    return true;
+                }
                 self.take(Cause::Disk, index, from, to);
             }
         }
@@ -197,7 +262,10 @@ impl<'a> Chooser<'a> {
                 let fits = |index: usize| {
                     let past = self.memory.of(self.partitions[index].0);
                     let has_just_come = past.iter().any(|past| past.reached == Some(from));
-                    !has_just_come && self.is_well(index) && self.admits(index, to)
+                    !has_just_come
+                        && self.is_well(index)
+                        && self.admits(index, to)
+                        && self.catches_up(index, to)
                 };
                 let index = self.board.choose(from, to, fits);
                 if index.is_none() {
@@ -247,7 +315,11 @@ impl<'a> Chooser<'a> {
             }
             for to in quiet.iter().copied() {
                 let gain = traffic.gain(from, to, rate);
-                let fits = || self.admits(index, to) && self.board.may_move(index, from, to);
+                let fits = || {
+                    self.admits(index, to)
+                        && self.board.may_move(index, from, to)
+                        && self.catches_up(index, to)
+                };
                 found.extend(gain.filter(|_| fits()).map(|gain| (false, gain, index, to, rate)));
             }
         }

@@ -4,11 +4,11 @@ use super::disks::Disks;
 use super::memory::Past;
 use super::{Healer, Step};
 use crate::client::healer::{Kind, Line};
-use crate::healer::journal::Move;
+use crate::healer::journal::{Cause, Move};
 use crate::healer::view::View;
 use crate::types::Millis;
 
-/// A move that has come no nearer to its end for so long is reported.
+/// A move that has come no nearer to its end for so long is reported, or cancelled if it is only for balance.
 const STALLED_MS: Millis = 900_000;
 
 /// The state of a move.
@@ -45,22 +45,26 @@ impl Healer {
     fn watch(&mut self, view: &View, disks: &Disks, one: &Move, step: &mut Step) {
         let (now, lacking) = (self.now, view.lacking(&one.place, one.to));
         let partition = view.layout.partitions.get(&one.place);
+        let progress = self.progress.entry(one.place.clone()).or_insert(Progress::new(now));
+        // Before the first report nothing seems to be lacking.
+        if lacking > 0 && lacking < progress.least.0 {
+            progress.least = (lacking, now);
+        }
+        let is_stalled = now - progress.least.1 > STALLED_MS;
         let obstacle = if self.gone.contains(&one.to) {
             Some("is gone")
         } else if disks.is_full(one.to) {
             Some("has become too full")
         } else if view.layout.cordoned.contains(&one.to) {
             Some("is cordoned")
+        } else if is_stalled && matches!(one.cause, Cause::Empty | Cause::Load) {
+            // It would keep its place from a move that mends something.
+            Some("does not catch up")
         } else {
             let has_failed = partition.is_some_and(|it| it.offline.contains(&one.to));
             has_failed.then_some("has lost the disk")
         };
-        let progress = self.progress.entry(one.place.clone()).or_insert(Progress::new(now));
-        // Before the first report nothing seems to be lacking.
-        if lacking > 0 && lacking < progress.least.0 {
-            progress.least = (lacking, now);
-        }
-        if now - progress.least.1 > STALLED_MS {
+        if is_stalled {
             let reason = "moves come no nearer to their end: is healer.bytes.per.second below their traffic?";
             step.status.lines.push(Line::new(Kind::Stuck, reason, one.text()));
         }

@@ -63,6 +63,8 @@ pub struct Healer {
     /// The brokers that have replicas and do not serve.
     down_since: BTreeMap<NodeId, Millis>,
     gone: BTreeSet<NodeId>,
+    /// The brokers that serve, and have replicas in a failed log directory.
+    failed_since: BTreeMap<NodeId, Millis>,
     /// The broker that has returned last, and when.
     returned: Option<(NodeId, Millis)>,
     /// The brokers that have had replicas since they serve. If one of them is empty, somebody has emptied it.
@@ -150,6 +152,9 @@ impl Healer {
             now - **since >= settings.gone_ms || view.journal.gone.contains(id)
         });
         self.gone = gone.map(|(id, _)| *id).collect();
+        let offline = layout.partitions.values().flat_map(|partition| &partition.offline);
+        let noticed = |id: &NodeId| (*id, self.failed_since.get(id).copied().unwrap_or(now));
+        self.failed_since = offline.filter(|id| layout.serves(**id)).map(noticed).collect();
 
         let takes = |id: &NodeId| layout.serves(*id) && !layout.cordoned.contains(id);
         self.used.extend(&holders);
@@ -204,6 +209,23 @@ impl Healer {
         lines
     }
 
+    /// The brokers whose log directories have failed long enough ago. For the others it says how long it waits.
+    fn failed(&self, settings: &Settings, lines: &mut Vec<Line>) -> BTreeSet<NodeId> {
+        let mut failed = BTreeSet::new();
+        for (id, since) in &self.failed_since {
+            let left_ms = settings.gone_ms - (self.now - since);
+            if left_ms > 0 {
+                let reason =
+                    format!("a log directory of broker {id} has failed, and may be mended");
+                let detail = format!("it counts as lost in {} s", left_ms / 1000);
+                lines.push(Line::new(Kind::Waits, reason, detail));
+            } else {
+                failed.insert(*id);
+            }
+        }
+        failed
+    }
+
     /// The next moves, the most urgent first.
     fn choose(
         &mut self,
@@ -228,12 +250,14 @@ impl Healer {
             Level::On => settings.moves_max.saturating_sub(running.len()),
             _ => LISTED_MAX,
         };
-        let is_well = self.gone.is_empty() && self.relieving.is_empty() && self.filling.is_empty();
+        let failed = self.failed(settings, lines);
+        let is_whole = self.gone.is_empty() && failed.is_empty();
+        let is_well = is_whole && self.relieving.is_empty() && self.filling.is_empty();
         if limit == 0 || is_well && !is_uneven {
             return Vec::new();
         }
         let mut chooser = Chooser::new(view, settings, &self.memory, disks, limit);
-        chooser.replace_gone(&self.gone);
+        chooser.replace_lost(&self.gone, &failed);
         self.relieving.retain(|id| chooser.relieve(*id));
         // A partition that moves now may be the one to give later.
         let is_quiet = running.is_empty() && chooser.choices.is_empty();

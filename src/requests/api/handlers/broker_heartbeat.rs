@@ -17,9 +17,10 @@ pub(crate) async fn handle(call: Call, request: BrokerHeartbeatRequest) -> Broke
     let answer = match call.check_cluster(&permissions::BROKER_HEARTBEAT) {
         Ok(()) => {
             call.context.quorum.presence().heard(request.broker_id, &call.session.alive);
-            if call.context.image().cluster.broker(request.broker_id).is_some() {
+            let (id, epoch) = (request.broker_id, request.broker_epoch);
+            if call.context.image().cluster.broker(id).is_some_and(|known| known.epoch == epoch) {
                 let now = call.context.clock.monotonic();
-                call.context.healer.keep_report(request.broker_id, &request.unknown_tags, now);
+                call.context.healer.keep_report(id, epoch, &request.unknown_tags, now);
             }
             forward::ask(&call, request, None).await
         }

@@ -320,6 +320,7 @@ impl Fetcher {
         slot.job.led.progress.lock().source_end = Some(data.high_watermark);
         if !records.is_empty() {
             slot.records_at = Instant::now();
+            slot.job.led.replica.traffic().mirrored(records.len());
         }
         let view = slot.job.led.replica.open_view();
         if !records.is_empty() || view.is_none_or(|view| view.log_start_offset() < start) {
