@@ -355,6 +355,7 @@ impl Fetcher {
         slot.job.led.progress.lock().source_end = Some(source_end);
         if !records.is_empty() {
             slot.records_at = Instant::now();
+            slot.job.led.replica.traffic().mirrored(records.len());
             let offsets = (end, start, source_end);
             let work = move |led: &Led, log: &mut Log| append(led, log, offsets, &records, now);
             slot.end = Some(slot.job.led.with_log(work).await?);
