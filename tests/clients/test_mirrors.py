@@ -1,0 +1,59 @@
+"""Cluster mirrors with real clients: the short form of scripts/mirror-drill, and a link that logs in."""
+
+from pathlib import Path
+
+import apache_kafka
+import pytest
+from mirror_cluster import Cluster, Link, output_of, run, stage_in
+from mirror_load import PARTITIONS, TOPIC, Writer, assert_same, stored_at
+from mirror_moves import switch
+from mixed_cluster import KAFKA, PASSWORD, jaas
+from node import binary
+
+
+@pytest.mark.skipif(bool(apache_kafka.missing()), reason=apache_kafka.missing())
+def test_a_planned_switch_from_kafka_loses_nothing_and_repeats_nothing(tmp_path: Path) -> None:
+    with stage_in(tmp_path) as stage:
+        switch(stage, KAFKA, commits=10)
+
+
+def test_a_link_logs_in_with_scram_over_tls(tmp_path: Path) -> None:
+    tls = tmp_path / "tls"
+    output_of(str(Path(__file__).parents[2] / "scripts" / "make-certs"), str(tls), "node")
+    protection = {
+        "listener.security.protocol.map": "BROKER:PLAINTEXT,LINK:SASL_SSL,CONTROLLER:PLAINTEXT",
+        "sasl.enabled.mechanisms": "SCRAM-SHA-512",
+        "listener.name.link.scram-sha-512.sasl.jaas.config": jaas("scram"),
+        "ssl.keystore.type": "PEM",
+        "ssl.keystore.location": tls / "node.pem",
+    }
+    login = {
+        "security.protocol": "SASL_SSL",
+        "ssl.truststore.type": "PEM",
+        "ssl.truststore.location": tls / "trust.pem",
+        "sasl.mechanism": "SCRAM-SHA-512",
+        "sasl.jaas.config": jaas("scram"),
+    }
+    with stage_in(tmp_path) as stage:
+        source = Cluster(stage, "source").format(more={1: protection}).start()
+        destination = Cluster(stage, "destination").format().start()
+        user = f"--entity-type users --entity-name node --add-config SCRAM-SHA-512=[password={PASSWORD}]"
+        output_of(binary(), "configs", "--bootstrap-server", source.address, "--alter", *user.split())
+        source.create(TOPIC, PARTITIONS)
+        writer = Writer(source.address, "source")
+        stage.start(writer)
+
+        wrong = login | {"sasl.jaas.config": jaas("scram").replace(PASSWORD, "mistaken")}
+        stranger = Link("stranger", source, destination).configure("--create", wrong)
+        refused = run(*stranger.command("--start", "--topics", TOPIC))
+        assert refused.returncode == 1 and "The source cannot be asked" in refused.stderr
+        assert "mistaken" not in refused.stdout + refused.stderr
+
+        link = Link("there", source, destination).configure("--create", login)
+        link.start(TOPIC)
+        link.await_mirroring(TOPIC)
+        assert PASSWORD not in str(link.ask("--describe"))
+        stage.until("a transaction is aborted", lambda: writer.aborts)
+        stage.finish(writer)
+        assert link.stop(TOPIC)["in_order"]
+        assert_same("the destination's topic", stored_at(destination.address), writer.committed)
