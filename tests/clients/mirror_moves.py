@@ -2,6 +2,7 @@
 
 import shutil
 import time
+from contextlib import closing
 from typing import Any
 
 import apache_kafka
@@ -11,7 +12,7 @@ from mirror_load import GROUPS, PARTITIONS, TOPIC, Reader, Record, Writer, asser
 from mixed_cluster import KAFKA, VLTAVA
 
 SYNC_SECONDS = 1
-LINK = {"mirror.sync.interval.ms": SYNC_SECONDS * 1000, "mirror.groups.include": ".*"}
+LINK = {"mirror.sync.interval.ms": SYNC_SECONDS * 1000}
 # A small part of the writer's bytes.
 THROTTLE = {"mirror.throttle.bytes.per.second": 5000}
 
@@ -65,12 +66,13 @@ class Move:
     """Two clusters, a mirrored topic, and clients at work on the source."""
 
     def __init__(self, stage: Stage, program: str, commits: int, has_relay: bool = False) -> None:
-        self.stage, self.program, self.commits = stage, program, commits
+        self.stage = stage
         self.source = Cluster(stage, "source", has_relay=has_relay).format(program).start(program)
         self.destination = Cluster(stage, "destination").format().start()
         # A cluster in use has the topic of its transaction coordinators. Asking for one takes no producer id.
         asked = {"key_type": 1, "coordinator_keys": ["writer"]}
-        Connection(self.destination.node.ports[0]).ask("FindCoordinator", 4, asked)
+        with closing(Connection(self.destination.node.ports[0])) as connection:
+            connection.ask("FindCoordinator", 4, asked)
         self.source.create(TOPIC, PARTITIONS)
         self.old = Clients(self.source, has_offsets=False)
         # The mirror begins with a log that has records already.
@@ -194,6 +196,8 @@ class Failover(Move):
     def come_back(self, report: Any, logs: list[list[Batch]], new: Clients) -> str:
         """Makes the old source a mirror, under load. Returns a line for the report."""
         self.source.start(VLTAVA)
+        new.writer = Writer(self.destination.address, "later")
+        self.stage.start(new.writer)
         back = Link("back", self.destination, self.source).configure("--create", LINK)
         refused = run(*back.command("--start", "--topics", TOPIC))
         said = refused.stdout + refused.stderr
@@ -254,25 +258,27 @@ def failover(stage: Stage, program: str) -> None:
     new = Clients(move.destination, has_offsets=True)
     new.await_commits(20)
 
-    stage.finish(old.writer)
+    # A topic can be read to its end only while nobody writes.
+    first = new.writer
+    stage.finish(old.writer, first)
     stage.until("the source's readers have stopped", lambda: all(one.is_through.is_set() for one in old.readers))
     move.acknowledged += old.writer.committed
     logs = move.check_copied(report)
-    arrived = [one for one in stored_at(move.destination.address) if not one.value.startswith(new.writer.label)]
+    arrived = [one for one in stored_at(move.destination.address) if not one.value.startswith(first.label)]
     lost = move.check_loss(report, logs, arrived)
     move.check_collision(report)
     in_aborted = sum(one.offset < report["partitions"][one.partition]["stopped_at"] for one in lost)
     behind = sum(end_of(log) - told["stopped_at"] for log, told in zip(logs, report["partitions"]))
     known = sum(told["known_lost"] or 0 for told in report["partitions"])
     print(f"fail-over from {program}, behind a link that was throttled and then cut:")
-    print(f"  first commit at the destination: {new.writer.commits[0] - killed:.2f} s after the kill")
+    print(f"  first commit at the destination: {first.commits[0] - killed:.2f} s after the kill")
     print(f"  --stop --now took {stop_seconds:.2f} s of that")
     print(f"  records lost: {len(lost)} of {len(move.acknowledged)}, exactly those that the command named")
     print(f"  {in_aborted} of them had arrived in transactions that the stop aborted")
     print(f"  offsets that had not arrived: {behind}; the destination knew of {known}")
 
     print(f"  {move.come_back(report, logs, new)}")
-    wanted = arrived + new.writer.committed
+    wanted = arrived + first.committed + new.writer.committed
     for cluster in (move.destination, move.source):
         assert_same(f"the {cluster.name}'s topic at the end", stored_at(cluster.address), wanted)
     new.await_readers()
