@@ -42,7 +42,8 @@ pub(super) fn read_cache(path: &Path) -> Result<Credential, String> {
     if length > FILE_BYTES_MAX {
         return Err(failed("it is too long".to_owned()));
     }
-    parse_cache(&fs::read(path).map_err(|error| failed(error.to_string()))?).map_err(failed)
+    let bytes = super::read_up_to(path, FILE_BYTES_MAX);
+    parse_cache(&bytes.map_err(|error| failed(error.to_string()))?).map_err(failed)
 }
 
 pub(super) fn parse_cache(bytes: &[u8]) -> Result<Credential, String> {

@@ -147,7 +147,8 @@ fn read(path: &Path) -> Result<(Stamp, Arc<[Entry]>), String> {
     if file.len() > FILE_BYTES_MAX {
         return Err(failed("it is too long".to_owned()));
     }
-    let bytes = fs::read(path).map_err(|error| failed(error.to_string()))?;
+    let bytes =
+        super::read_up_to(path, FILE_BYTES_MAX).map_err(|error| failed(error.to_string()))?;
     Ok(((file.modified().ok(), file.len()), parse(&bytes).map_err(failed)?.into()))
 }
 

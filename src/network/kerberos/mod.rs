@@ -38,6 +38,9 @@ mod replays;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
 
 pub use acceptor::{Acceptor, AcceptorExchange, Rejection, Step};
 pub use initiator::InitiatorExchange;
@@ -52,6 +55,13 @@ pub type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// The options of `Krb5LoginModule` in JAAS configuration.
 pub type Options = BTreeMap<String, String>;
+
+/// The first `bytes_max` bytes of a file. The settings of a cluster mirror may name a device, which has no length.
+fn read_up_to(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    File::open(path)?.take(bytes_max).read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
 
 fn is_on(options: &Options, name: &str) -> bool {
     options.get(name).is_some_and(|value| value.eq_ignore_ascii_case("true"))
