@@ -1,7 +1,8 @@
 //! Tells a node of Vltava from one of Apache Kafka.
 //!
 //! A node of Vltava adds an empty tagged field to its ApiVersions response, and only for a client that names Vltava as
-//! its software. Other clients get the same bytes as from Kafka.
+//! its software. Other clients get the same bytes as from Kafka. A node's registration has the same field, which a
+//! controller of Kafka skips.
 
 use super::{ClientError, Connection};
 use crate::wire::codec::UnknownTags;
@@ -21,6 +22,18 @@ pub fn attach(tags: &mut UnknownTags, software: &str) {
     }
 }
 
+/// The tagged fields that mark a registration as Vltava's.
+pub fn mark() -> UnknownTags {
+    let mut tags = UnknownTags::default();
+    attach(&mut tags, SOFTWARE);
+    tags
+}
+
+/// Whether a message with these tagged fields is Vltava's.
+pub fn is_marked(tags: &UnknownTags) -> bool {
+    tags.iter().any(|(tag, _)| tag == TAG)
+}
+
 /// Whether Vltava is at the other end.
 pub async fn is_vltava(connection: &Connection) -> Result<bool, ClientError> {
     let request = ApiVersionsRequest {
@@ -30,5 +43,5 @@ pub async fn is_vltava(connection: &Connection) -> Result<bool, ClientError> {
     };
     let answer = connection.send(&request, VERSION).await?;
     ClientError::check(answer.error_code, None)?;
-    Ok(answer.unknown_tags.iter().any(|(tag, _)| tag == TAG))
+    Ok(is_marked(&answer.unknown_tags))
 }

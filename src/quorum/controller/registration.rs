@@ -5,14 +5,19 @@
 
 use std::collections::BTreeSet;
 
+use crate::client::identity;
+use crate::config::{DISKLESS_ENABLE, is_true};
 use crate::controller::brokers::Happening;
 use crate::controller::machine::Machine;
 use crate::controller::requests::Decision;
 use crate::error::{ApiError, ErrorCode};
+use crate::metadata::configs::ResourceType;
 use crate::metadata::features::METADATA_VERSION;
+use crate::metadata::mirrors;
 use crate::metadata::topics::is_reserved;
 use crate::raft::events::VersionedRecord;
 use crate::types::{Millis, Uuid};
+use crate::wire::codec::UnknownTags;
 use crate::wire::messages::broker_registration::{
     self, BrokerRegistrationRequest, BrokerRegistrationResponse, Feature,
 };
@@ -138,7 +143,33 @@ impl Machine {
         if self.image().features.metadata_version().is_directory_assignment_supported() {
             self.check_directories(request)?;
         }
-        self.check_features(&request.features)
+        self.check_features(&request.features)?;
+        self.check_software(&request.unknown_tags)
+    }
+
+    /// Keeps Kafka's nodes out while a topic needs Vltava: they would accept writes to a mirrored topic, and serve the
+    /// references of a diskless one as records. `tags` are those of a registration.
+    fn check_software(&self, tags: &UnknownTags) -> Result<(), ApiError> {
+        if identity::is_marked(tags) {
+            return Ok(());
+        }
+        let image = self.image();
+        for topic in image.topics.iter() {
+            let name = &*topic.name;
+            let diskless = image.configs.value(ResourceType::TOPIC, name, DISKLESS_ENABLE);
+            let why = if diskless.is_some_and(is_true) {
+                "is diskless. Copy it into an ordinary topic, and delete it"
+            } else if mirrors::is_mirrored(image, name) {
+                "is mirrored. Stop its mirror"
+            } else {
+                continue;
+            };
+            let text = format!(
+                "A node of Apache Kafka, or of an earlier Vltava, cannot join while topic '{name}' {why}."
+            );
+            return Err(ApiError::new(ErrorCode::UnsupportedVersion, text));
+        }
+        Ok(())
     }
 
     fn check_directories(&self, request: &BrokerRegistrationRequest) -> Result<(), ApiError> {
@@ -230,6 +261,15 @@ impl Machine {
             return Decision::reply(ControllerRegistrationResponse {
                 error_code: ErrorCode::UnsupportedVersion.code(),
                 error_message: Some(text.to_owned()),
+                ..Default::default()
+            });
+        }
+        // This tells the operator. It cannot keep a voter out of the quorum.
+        if let Err(error) = self.check_software(&request.unknown_tags) {
+            tracing::info!(controller = request.controller_id, %error, "controller registration refused");
+            return Decision::reply(ControllerRegistrationResponse {
+                error_code: error.code.code(),
+                error_message: error.message,
                 ..Default::default()
             });
         }

@@ -25,6 +25,7 @@ use crate::broker::lifecycle_actor::LifecycleSpec;
 use crate::broker::publisher_actor::{Partitions, Published};
 use crate::broker::registrar_actor::RegistrarSpec;
 use crate::broker::settings::Reconfigured;
+use crate::client::identity;
 use crate::config::Config;
 use crate::controller;
 use crate::coordinator;
@@ -370,7 +371,7 @@ pub(super) fn registrar_spec(parts: &NodeParts) -> RegistrarSpec {
             zk_migration_ready: false,
             listeners: listeners.map(listener).collect(),
             features: features::supported().map(feature).collect(),
-            ..Default::default()
+            unknown_tags: identity::mark(),
         },
         controller: controller_client(parts),
         clock: parts.clock.clone(),
@@ -433,6 +434,7 @@ fn registration(parts: &NodeParts) -> BrokerRegistrationRequest {
         features: features::supported().map(feature).collect(),
         rack: parts.config.broker_rack().map(str::to_owned),
         log_dirs: parts.directory_ids.clone(),
+        unknown_tags: identity::mark(),
         ..Default::default()
     }
 }
