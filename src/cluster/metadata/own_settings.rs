@@ -67,12 +67,15 @@ pub fn record(name: String, value: Option<String>) -> ConfigRecord {
     ConfigRecord { resource_type: ResourceType::BROKER.0, name, value, ..Default::default() }
 }
 
+/// Whether a setting of all brokers with this name is one that only the controller writes.
+pub fn is_reserved(name: &str) -> bool {
+    [TOPIC, GROUP, super::mirrors::MIRROR].iter().any(|prefix| name.starts_with(prefix))
+}
+
 pub(super) fn is_copy(record: &ConfigRecord) -> bool {
     record.resource_type == ResourceType::BROKER.0
         && record.resource_name.is_empty()
-        && [TOPIC, GROUP, super::mirrors::MIRROR]
-            .iter()
-            .any(|prefix| record.name.starts_with(prefix))
+        && is_reserved(&record.name)
 }
 
 /// The setting that the copy `name` stands for, if the image lacks it.

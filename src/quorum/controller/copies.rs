@@ -94,7 +94,7 @@ fn changes_by(
 /// The records that make the copies agree with the settings, after controllers have led that do not know of them.
 pub(super) fn catch_up(image: &Image) -> Vec<VersionedRecord> {
     // The entries of mirrors are no copies of anything.
-    let present = image.configs.copies().keys().filter(|name| !name.starts_with(mirrors::MIRROR));
+    let present = image.configs.copies().keys().filter(|name| !mirrors::is_in_use(image, name));
     let mut wanted: BTreeMap<_, _> = present.map(|name| (name.clone(), None)).collect();
     for topic in image.topics.iter() {
         let own = image.configs.value(ResourceType::TOPIC, &topic.name, ENCRYPTION_KEY);

@@ -27,7 +27,7 @@ use crate::metadata::topics::TopicImage;
 use crate::metadata::{Image, mirrors, own_settings, records};
 use crate::quota::Permits;
 use crate::raft::events::VersionedRecord;
-use crate::types::{LeaderEpoch, PartitionId, TopicId, is_internal_topic};
+use crate::types::{LeaderEpoch, PartitionId, TopicId};
 use crate::wire::messages::create_partitions::CreatePartitionsTopic;
 use crate::wire::messages::create_topics::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
@@ -43,6 +43,8 @@ type Decided = Result<Vec<VersionedRecord>, ApiError>;
 /// The most reports in one request. Other requests have one resource.
 const REPORTS_MAX: usize = 1_000;
 const LINKS_MAX: usize = 100;
+/// Keeps the state of a topic within the size of a setting.
+const CLUSTER_ID_BYTES_MAX: usize = 1_000;
 /// Leaves room for the elections of a long life.
 const EPOCH_MAX: LeaderEpoch = LeaderEpoch::MAX / 2;
 /// The settings that no mirrored topic may switch on: the log of such a topic is not only on its replicas.
@@ -58,6 +60,10 @@ fn refused(text: String) -> ApiError {
 
 fn no_link(name: &str) -> ApiError {
     ApiError::new(ErrorCode::ResourceNotFound, format!("There is no cluster mirror '{name}'."))
+}
+
+fn just_changed(topic: &str) -> ApiError {
+    invalid(format!("Topic '{topic}' has just changed. Try again."))
 }
 
 fn number<T: FromStr>(resource: &AlterConfigsResource, name: &str) -> Result<T, ApiError> {
@@ -146,7 +152,10 @@ fn decide_link(image: &Image, resource: &AlterConfigsResource, action: &str) -> 
         }
         after.settings.clear();
     } else {
-        after.check().map_err(|why| ApiError::new(ErrorCode::InvalidConfig, why))?;
+        let given: Vec<_> = resource.configs.iter().map(|config| config.name.as_str()).collect();
+        let change = || before.as_ref().map_or(Ok(()), |before| after.check_change(before, &given));
+        let checked = after.check().and_then(|()| change());
+        checked.map_err(|why| ApiError::new(ErrorCode::InvalidConfig, why))?;
     }
     if action == "create" && before.as_ref().is_some_and(|before| *before != after) {
         let text = format!("The cluster mirror '{name}' exists already.");
@@ -197,9 +206,10 @@ fn decide_phase(image: &Image, resource: &AlterConfigsResource, action: &str) ->
 fn decide_partition(
     image: &Image,
     (id, partition): (TopicId, PartitionId),
-    phase: Phase,
+    mirror: Mirror,
     resource: &AlterConfigsResource,
 ) -> Decided {
+    let phase = mirror.phase;
     let known = image.topics.partition_by_id(id, partition);
     let known = known.ok_or(ErrorCode::UnknownTopicOrPartition)?;
     if known.leader_epoch != number::<LeaderEpoch>(resource, "leader.epoch")? {
@@ -221,10 +231,16 @@ fn decide_partition(
     let version = image.features.metadata_version();
     let elr = image.features.level(ELR_VERSION) >= 1;
     let record = records::partition_record(&raised, id, partition, version, elr);
-    Ok(vec![
+    let mut records = vec![
         set_stored(id, partition, &stored),
         (MetadataRecord::Partition(record), version.partition_record_version()),
-    ])
+    ];
+    // After an unclean election or a power failure, the leader may lack records that the source has confirmed.
+    let end = |stored: &Stored| stored.stop.as_ref().map(|stop| stop.at.offset);
+    if mirror.is_in_order && end(&stored) < end(&mirrors::stored(image, id, partition)) {
+        records.push(set_mirror(id, &Mirror { is_in_order: false, ..mirror }));
+    }
+    Ok(records)
 }
 
 impl Machine {
@@ -292,17 +308,32 @@ impl Machine {
         let may_cut = is_on(entry_of(resource, TRUNCATE));
         let mirror = Mirror { phase: Phase::Mirroring, may_cut, is_in_order: false, ..plan };
         mirrors::link(self.image(), &mirror.link).ok_or_else(|| no_link(&mirror.link))?;
-        if is_internal_topic(name) {
+        if mirror.source_cluster.len() > CLUSTER_ID_BYTES_MAX {
+            return Err(invalid("The id of the source's cluster is too long."));
+        }
+        // The remote log metadata too, which brokers write as clients do.
+        if name.starts_with("__") {
             return Err(invalid(format!("The internal topic '{name}' cannot be mirrored.")));
         }
+        let planned_for = entry_of(resource, "topic.id").and_then(|id| id.parse::<TopicId>().ok());
         let Some(topic) = self.topic(name).map(Arc::clone) else {
-            return self.create_mirrored(resource, &mirror, permits);
+            // The plan for a topic that has been deleted since lacks the source's settings.
+            return match planned_for.is_some_and(|id| !id.is_zero()) {
+                true => Err(just_changed(name)),
+                false => self.create_mirrored(resource, &mirror, permits),
+            };
         };
         let image = self.image();
         let known = mirrors::mirror_of(image, topic.id);
         match &known {
             Some(known) if known.phase == Phase::Mirroring && known.link == mirror.link => {
-                return Ok(Vec::new());
+                let is_same = known.source_cluster == mirror.source_cluster
+                    && (known.source_topic.is_zero() || known.source_topic == mirror.source_topic);
+                let text = "is mirrored from another topic of that name: stop it at once first";
+                return match is_same {
+                    true => Ok(Vec::new()),
+                    false => Err(refused(format!("Topic '{name}' {text}."))),
+                };
             }
             Some(known) if known.phase != Phase::Stopped => {
                 let (link, phase) = (&known.link, known.phase.name());
@@ -311,8 +342,8 @@ impl Machine {
             _ => {}
         }
         let is_outdated = known.is_some_and(|known| known.generation >= mirror.generation);
-        if is_outdated || entry_of(resource, "topic.id") != Some(topic.id.to_string().as_str()) {
-            return Err(invalid(format!("Topic '{name}' has just changed. Try again.")));
+        if is_outdated || planned_for != Some(topic.id) {
+            return Err(just_changed(name));
         }
         let is_set = |key: &&str| is_on(image.configs.value(ResourceType::TOPIC, name, key));
         if let Some(key) = EXCLUDED.into_iter().find(is_set) {
@@ -324,7 +355,7 @@ impl Machine {
             let text = planned.next().and_then(|config| config.value.as_deref());
             let keep = Stored::decode(text.unwrap_or_default()).keep;
             if keep.is_none() {
-                return Err(invalid(format!("Topic '{name}' has just changed. Try again.")));
+                return Err(just_changed(name));
             }
             records.push(set_stored(topic.id, partition, &Stored { keep, ..Stored::default() }));
         }
@@ -371,7 +402,7 @@ impl Machine {
         let (topic, image) = (topic.ok_or(ErrorCode::UnknownTopicId)?, self.image());
         let mirror = mirrors::mirror_of(image, topic.id).ok_or(ErrorCode::UnknownTopicId)?;
         if let Ok(partition) = partition.parse() {
-            return decide_partition(image, (topic.id, partition), mirror.phase, resource);
+            return decide_partition(image, (topic.id, partition), mirror, resource);
         }
         let stored = mirrors::all_stored(image, &topic);
         let stops: Option<Vec<_>> = stored.into_iter().map(|(_, stored)| stored.stop).collect();

@@ -32,7 +32,24 @@ const PROTOCOLS: [&str; 4] = ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
 /// The ends of those names of TLS and SASL whose values may be shown. All others count as secrets.
 const OPEN_ENDS: [&str; 7] =
     [".mechanism", ".location", ".type", ".algorithm", ".protocol", ".protocols", ".name"];
+/// The secrets that reach the source, or a token for it.
+const CREDENTIALS: [&str; 3] = [
+    "sasl.jaas.config",
+    "sasl.oauthbearer.assertion.private.key.passphrase",
+    "sasl.oauthbearer.client.credentials.client.secret",
+];
+/// The starts of the names that decide who gets those secrets, and in which form.
+const WAY: [&str; 6] = [
+    BOOTSTRAP,
+    PROTOCOL,
+    "sasl.mechanism",
+    "sasl.oauthbearer.token.endpoint.url",
+    "ssl.endpoint.identification.algorithm",
+    "ssl.truststore.",
+];
 const SETTINGS_MAX: usize = 100;
+/// The size of all settings of a link. Every node keeps them in memory.
+const LINK_BYTES_MAX: usize = 256 << 10;
 const KEY_BYTES_MAX: usize = 200;
 /// The longest value that a metadata record can have.
 const VALUE_BYTES_MAX: usize = 32_767;
@@ -90,6 +107,10 @@ impl Link {
         if self.settings.len() > SETTINGS_MAX {
             return Err(format!("A cluster mirror has at most {SETTINGS_MAX} settings."));
         }
+        let bytes: usize = self.settings.iter().map(|(key, value)| key.len() + value.len()).sum();
+        if bytes > LINK_BYTES_MAX {
+            return Err(format!("All settings together have at most {LINK_BYTES_MAX} bytes."));
+        }
         let servers = self.get(BOOTSTRAP).unwrap_or_default();
         let is_address = |address: &str| {
             let parts = address.rsplit_once(':');
@@ -102,6 +123,18 @@ impl Link {
             return Err(format!("{PROTOCOL} must be one of {}.", PROTOCOLS.join(", ")));
         }
         self.settings.iter().try_for_each(|(key, value)| self.check_one(key, value))
+    }
+
+    /// Checks a change from `before` by a request with the settings `given`. Whoever changes the way to the source must
+    /// know the credentials: the brokers would send them to any server.
+    pub fn check_change(&self, before: &Self, given: &[&str]) -> Result<(), String> {
+        let is_of_way = |key: &str| WAY.iter().any(|start| key.starts_with(start));
+        let changed = given.iter().find(|key| is_of_way(key) && self.get(key) != before.get(key));
+        let kept = CREDENTIALS.iter().find(|key| self.get(key).is_some() && !given.contains(*key));
+        match changed.zip(kept) {
+            Some((changed, kept)) => Err(format!("To change {changed}, give {kept} again.")),
+            None => Ok(()),
+        }
     }
 
     fn check_one(&self, key: &str, value: &str) -> Result<(), String> {

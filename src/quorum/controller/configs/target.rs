@@ -13,9 +13,9 @@ use crate::config::{
 use crate::controller::eligible;
 use crate::controller::names;
 use crate::error::{ApiError, ErrorCode};
-use crate::metadata::Image;
 use crate::metadata::configs::ResourceType;
 use crate::metadata::features::ELR_VERSION;
+use crate::metadata::{Image, own_settings};
 use crate::raft::events::VersionedRecord;
 use crate::types::NodeId;
 use crate::wire::messages::alter_configs;
@@ -129,6 +129,13 @@ impl<'a> Target<'a> {
         let mut after = self.current.clone();
         after.retain(|key, _| self.is_known(key));
         for (key, value) in changes {
+            // Such a record would change a topic or a mirror without any of their checks.
+            if self.kind == ResourceType::BROKER
+                && self.name.is_empty()
+                && own_settings::is_reserved(key)
+            {
+                return Err(invalid_config(format!("Only the controller writes {key}.")));
+            }
             if self.has_elr() && key == MIN_INSYNC_REPLICAS && self.kind == ResourceType::BROKER {
                 self.check_min_insync_replicas(value.as_ref())?;
             }

@@ -1,6 +1,7 @@
 //! Cluster mirrors: links, the phases of a topic, and the reports of leaders.
 
 use super::Cluster;
+use crate::client::identity;
 use crate::client::mirrors::state::{Mirror, Phase, Point, Stop, Stored};
 use crate::client::mirrors::{LINK, REPORT, TOPIC, resource_with};
 use crate::controller::copies;
@@ -8,8 +9,11 @@ use crate::controller::requests::{ControllerReply, Exchange};
 use crate::error::ErrorCode;
 use crate::metadata::mirrors;
 use crate::types::Uuid;
+use crate::wire::messages::controller_registration::ControllerRegistrationRequest;
 use crate::wire::messages::incremental_alter_configs::IncrementalAlterConfigsRequest;
-use crate::wire::stored::metadata::PartitionRecord;
+use crate::wire::stored::metadata::{
+    ConfigRecord, MetadataRecord, PartitionRecord, RemoveTopicRecord,
+};
 
 const ID: Uuid = Uuid::from_bytes([7; 16]);
 
@@ -75,4 +79,123 @@ fn a_topic_is_writable_only_after_each_step_of_its_stop() {
     assert_eq!((mirror.phase, mirror.is_in_order), (Phase::Stopped, true));
     assert_eq!(ask(cluster, (LINK, "east"), "delete", &[]), fine);
     assert!(mirrors::links(cluster.machine.image()).is_empty());
+}
+
+/// A cluster with the link `east`, and the ordinary topic `t` in leader epoch 3.
+fn linked() -> Cluster {
+    let (isr, leader, leader_epoch) = (vec![1, 2], 1, 3);
+    let partition = PartitionRecord { isr, leader, leader_epoch, ..Default::default() };
+    let mut cluster = Cluster::with_partition(2, partition);
+    let settings = [("bootstrap.servers", "a:1")];
+    assert_eq!(ask(&mut cluster, (LINK, "east"), "create", &settings), ErrorCode::None);
+    cluster
+}
+
+/// Starts `topic` by a plan for the topic [`ID`], from the cluster `source`.
+fn start(cluster: &mut Cluster, topic: &str, source: &str) -> ErrorCode {
+    let (link, source_cluster) = ("east".to_owned(), source.to_owned());
+    let (plan, id) =
+        (Mirror { link, source_cluster, ..Mirror::default() }.encode(), ID.to_string());
+    let keep = Stored { keep: Some(Point::NOTHING), ..Stored::default() }.encode();
+    let entries = [
+        ("plan", plan.as_str()),
+        ("topic.id", id.as_str()),
+        ("partition", keep.as_str()),
+        ("partitions", "1"),
+        ("replication.factor", "1"),
+    ];
+    ask(cluster, (TOPIC, topic), "start", &entries)
+}
+
+#[test]
+fn a_start_that_does_not_fit_is_refused() {
+    let cluster = &mut linked();
+    assert_eq!(start(cluster, "t", &"x".repeat(32_767)), ErrorCode::InvalidRequest);
+    assert_eq!(start(cluster, "deleted", "a"), ErrorCode::InvalidRequest);
+    assert_eq!(start(cluster, "t", "a"), ErrorCode::None);
+    assert_eq!(start(cluster, "t", "a"), ErrorCode::None);
+    assert_eq!(start(cluster, "t", "b"), ErrorCode::PolicyViolation);
+}
+
+#[test]
+fn a_stop_that_loses_confirmed_records_is_not_in_order() {
+    let (cluster, fine) = (&mut linked(), ErrorCode::None);
+    let stop = |offset| Stop {
+        at: Point { offset, epoch: 2 },
+        own_epoch: 4,
+        source_end: Some(9),
+        aborted: Vec::new(),
+        aborted_count: 0,
+        is_sealed: false,
+    };
+    assert_eq!(start(cluster, "t", "a"), fine);
+    assert_eq!(ask(cluster, (TOPIC, "t"), "stop", &[]), fine);
+    assert_eq!(report(cluster, "3", Some(stop(9))), fine);
+    assert_eq!(ask(cluster, (REPORT, &ID.to_string()), "seal", &[("ends", "9")]), fine);
+    assert_eq!(report(cluster, "50", Some(stop(7))), fine);
+    let mirror = mirrors::mirror_of(cluster.machine.image(), ID).unwrap();
+    assert_eq!((mirror.phase, mirror.is_in_order), (Phase::Sealing, false));
+}
+
+#[test]
+fn a_secret_goes_to_no_other_server_without_being_known() {
+    let (cluster, link) = (&mut linked(), (LINK, "east"));
+    let (secret, moved) = (("sasl.jaas.config", "hush"), ("bootstrap.servers", "b:1"));
+    let secured = [("security.protocol", "SASL_SSL"), secret];
+    assert_eq!(ask(cluster, link, "alter", &secured), ErrorCode::None);
+    for change in [moved, ("security.protocol", "SASL_PLAINTEXT"), ("ssl.truststore.type", "PEM")] {
+        assert_eq!(ask(cluster, link, "alter", &[change]), ErrorCode::InvalidConfig);
+    }
+    let harmless = [("bootstrap.servers", "a:1"), ("mirror.sync.interval.ms", "500")];
+    assert_eq!(ask(cluster, link, "alter", &harmless), ErrorCode::None);
+    assert_eq!(ask(cluster, link, "alter", &[moved, secret]), ErrorCode::None);
+}
+
+#[test]
+fn no_client_writes_the_entries_as_settings_of_brokers() {
+    let (cluster, of_brokers) = (&mut linked(), (4, ""));
+    for key in [mirrors::topic_key(ID), format!("vltava.topic:diskless.enable:{ID}")] {
+        let code = ask(cluster, of_brokers, "", &[(key.as_str(), "true")]);
+        assert_eq!(code, ErrorCode::InvalidConfig);
+    }
+    assert_eq!(ask(cluster, of_brokers, "", &[("vltava.other", "true")]), ErrorCode::None);
+}
+
+#[test]
+fn the_entries_of_a_topic_that_kafka_has_deleted_are_removed() {
+    let cluster = &mut linked();
+    assert_eq!(start(cluster, "t", "a"), ErrorCode::None);
+    let removal = RemoveTopicRecord { topic_id: ID, ..Default::default() };
+    cluster.take(vec![(MetadataRecord::RemoveTopic(removal), 0)]);
+    let records = copies::catch_up(cluster.machine.image());
+    cluster.take(records);
+    let left: Vec<_> = cluster.machine.image().configs.copies().keys().cloned().collect();
+    assert_eq!(left, [mirrors::link_key("east", "bootstrap.servers")]);
+}
+
+#[test]
+fn kafka_cannot_join_while_a_topic_is_mirrored_or_diskless() {
+    let (mut mirrored, mut diskless) = (linked(), linked());
+    assert_eq!(start(&mut mirrored, "t", "a"), ErrorCode::None);
+    let setting = ConfigRecord {
+        resource_type: 2,
+        resource_name: "t".to_owned(),
+        name: "diskless.enable".to_owned(),
+        value: Some("true".to_owned()),
+        ..Default::default()
+    };
+    diskless.take(vec![(MetadataRecord::Config(setting), 0)]);
+    for mut cluster in [mirrored, diskless] {
+        let mut broker = cluster.register(3, 1, -1);
+        let mut controller = ControllerRegistrationRequest::default();
+        for is_vltava in [false, true] {
+            if is_vltava {
+                broker.unknown_tags = identity::mark();
+                controller.unknown_tags = identity::mark();
+            }
+            for request in [broker.clone().into_request(), controller.clone().into_request()] {
+                assert_eq!(cluster.decide(request, 4).records.is_empty(), !is_vltava);
+            }
+        }
+    }
 }

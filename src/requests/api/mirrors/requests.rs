@@ -5,7 +5,9 @@
 //! | list, describe | DescribeConfigs on the cluster |
 //! | every change, and the preview of a start | AlterConfigs on the cluster |
 //! | a change of a topic | AlterConfigs on it too; Create to start it; Delete to truncate it |
-//! | a broker's report | ClusterAction |
+//! | a broker's report; a start on a controller's listener, which brings its own plan | ClusterAction |
+
+use std::time::Duration;
 
 use super::{settling, source};
 use crate::api::context::{Call, Context, ListenerKind};
@@ -29,6 +31,9 @@ use crate::wire::messages::incremental_alter_configs::{
 };
 
 type Entries = Vec<(String, Option<String>)>;
+
+/// How long a node may take to say which software it runs.
+const ANSWER_MAX: Duration = Duration::from_secs(5);
 
 fn invalid(text: &str) -> ApiError {
     ApiError::new(ErrorCode::InvalidRequest, text)
@@ -67,6 +72,9 @@ async fn try_alter(
             resource.resource_type == TOPIC && entry_of(resource, ACTION) == Some("start");
         if is_start && call.session.kind == ListenerKind::Broker {
             *resource = planned(&call.context, resource).await?;
+        } else if is_start && call.session.misdirected.is_none() {
+            // Not in a broker's envelope, so nobody has asked the source or the nodes.
+            call.check_cluster(&permissions::ALTER_PARTITION)?;
         }
     }
     Ok(forward::ask(call, request, None).await?)
@@ -118,10 +126,10 @@ async fn check_nodes(context: &Context, image: &Image) -> Result<(), ApiError> {
     let config = context.config.load_full();
     let (of_brokers, of_controllers) =
         (config.inter_broker_listener_name(), config.controller_listener_name());
-    let brokers = image
-        .cluster
-        .alive_brokers()
-        .map(|node| (node.id, node.endpoint(&of_brokers), &context.brokers.connections, true));
+    // A fenced broker that still runs comes back without a registration, at which the controller would refuse it.
+    let brokers = image.cluster.brokers.values().map(|node| {
+        (node.id, node.endpoint(&of_brokers), &context.brokers.connections, !node.fenced)
+    });
     // A controller stays registered when it is gone.
     let controllers = image.cluster.controllers.values().map(|node| {
         (node.id, node.endpoint(&of_controllers), &context.controller.connections, false)
@@ -129,11 +137,12 @@ async fn check_nodes(context: &Context, image: &Image) -> Result<(), ApiError> {
     let nodes: Vec<_> = brokers.chain(controllers).collect();
     for (id, endpoint, pool, must_answer) in nodes {
         let Some(endpoint) = endpoint.filter(|_| id != context.node_id) else { continue };
-        let is_vltava = match pool.connection(&host_port(&endpoint.host, endpoint.port)).await {
-            Ok(connection) => identity::is_vltava(&connection).await.ok(),
-            Err(_) => None,
+        let asking = async {
+            let connection =
+                pool.connection(&host_port(&endpoint.host, endpoint.port)).await.ok()?;
+            identity::is_vltava(&connection).await.ok()
         };
-        let text = match is_vltava {
+        let text = match tokio::time::timeout(ANSWER_MAX, asking).await.ok().flatten() {
             Some(false) => format!("Node {id} runs Apache Kafka, which has no cluster mirrors."),
             None if must_answer => format!("Broker {id} does not answer. It may run Apache Kafka."),
             _ => continue,

@@ -138,6 +138,10 @@ async fn next_step(
     let name = &*topic.image.name;
     let count = match source::find(metadata, name, &topic.mirror) {
         Ok(theirs) => theirs.partitions.len(),
+        // Nobody will confirm these ends. The leaders fetch again, and fail with the reason.
+        Err(Missing::ForGood(_)) if topic.is_drained() => {
+            return Ok(Some(topic.report("reopen", None)));
+        }
         Err(Missing::ForNow(why) | Missing::ForGood(why)) => return Err(why),
     };
     if count > topic.image.partitions.len() {
