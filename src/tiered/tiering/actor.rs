@@ -13,6 +13,7 @@ use actix::{Actor, ActorContext, AsyncContext, Context, Handler};
 
 use super::board::Failing;
 use super::copying::Failure;
+use super::machine::census::Namesakes;
 use super::machine::pace::backoff;
 use super::machine::schedule::Schedule;
 use super::sweeping::Round;
@@ -330,15 +331,22 @@ impl Copier {
 
     /// Sweeps the shared objects of diskless topics after a pause, again and again. `before` is the result of the last
     /// round that has ended well, and `failures` counts those since.
-    fn sweep_later(&self, before: Round, failures: u32, ctx: &mut Context<Self>) {
+    fn sweep_later(
+        &self,
+        before: Round,
+        mut namesakes: Namesakes,
+        failures: u32,
+        ctx: &mut Context<Self>,
+    ) {
         let tiering = self.tiering.clone();
         let sweeping = async move {
             let pause_ms = tiering.tier().config.load().diskless_sweep_interval_ms();
             tokio::time::sleep(duration(pause_ms)).await;
-            let swept = tiering.sweep_shared(&before).await;
-            (swept, before)
+            let swept = tiering.sweep_shared(&before, &mut namesakes).await;
+            (swept, before, namesakes)
         };
-        ctx.spawn(wrap_future::<_, Self>(sweeping).map(move |(swept, before), copier, ctx| {
+        ctx.spawn(wrap_future::<_, Self>(sweeping).map(move |ended, copier, ctx| {
+            let (swept, before, namesakes) = ended;
             let (last, failures, why) = match swept {
                 Ok(round) => (round, 0, None),
                 Err(why) => (before, failures.saturating_add(1), Some(why)),
@@ -353,7 +361,7 @@ impl Copier {
                 tracing::warn!("{text}");
             }
             copier.tiering.tier().set_trouble("sweeping", trouble);
-            copier.sweep_later(last, failures, ctx);
+            copier.sweep_later(last, namesakes, failures, ctx);
         }));
     }
 
@@ -407,7 +415,7 @@ impl Actor for Copier {
     fn started(&mut self, ctx: &mut Self::Context) {
         self.tiering.board.clear();
         ctx.run_interval(duration(self.tick_ms()), Self::tick);
-        self.sweep_later(Round::default(), 0, ctx);
+        self.sweep_later(Round::default(), Namesakes::default(), 0, ctx);
     }
 }
 

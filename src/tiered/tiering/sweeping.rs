@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Tiering;
-use super::machine::census::{Assigned, Census, Report};
+use super::machine::census::{Assigned, Census, Namesakes, Report};
 use crate::archive;
 use crate::blocking::spawn_blocking;
 use crate::config::{DISKLESS_ENABLE, is_true};
@@ -35,20 +35,23 @@ pub(super) struct Round {
 
 impl Tiering {
     /// One round. `before` is the result of the last one. Error: the reason why nothing more can be deleted.
-    pub(super) async fn sweep_shared(&self, before: &Round) -> Result<Round, String> {
+    pub(super) async fn sweep_shared(
+        &self,
+        before: &Round,
+        namesakes: &mut Namesakes,
+    ) -> Result<Round, String> {
         let (diskless, storage) = (&self.tier().diskless, &self.tier().storage);
         // Before the logs are read: they have all references to earlier objects of this run.
         let unsettled = diskless.first_unsettled();
-        let own = self.own_report().await;
-        if !own.replicas.is_empty() {
+        namesakes.rounds += 1;
+        let own = Report { stamp: (unsettled.run, namesakes.rounds), ..self.own_report().await };
+        // Before the report is written over that of a namesake. The others need the report even if this fails.
+        let folders = self.own_folders(unsettled.run, namesakes).await;
+        if !own.replicas.is_empty() || !folders.as_ref().is_ok_and(Vec::is_empty) {
             let path = self.report_path(self.node.node_id);
             storage.put_shared(&path, own.encode().into()).await.map_err(text)?;
         }
-        let folders = match self.shared_folders().await {
-            // Tiered storage alone needs no permission to list objects.
-            Err(_) if assigned(&self.node.image.load()).is_empty() => Vec::new(),
-            listed => listed.map_err(text)?,
-        };
+        let folders = folders?;
         if folders.is_empty() {
             return Ok(Round::default());
         }
@@ -107,6 +110,40 @@ impl Tiering {
         report
     }
 
+    /// The folders to sweep. Error: also if they may have the objects of another cluster.
+    async fn own_folders(
+        &self,
+        run: Uuid,
+        namesakes: &mut Namesakes,
+    ) -> Result<Vec<(String, ObjectId)>, String> {
+        let folders = match self.shared_folders().await {
+            // Tiered storage alone needs no permission to list objects.
+            Err(_) if assigned(&self.node.image.load()).is_empty() => return Ok(Vec::new()),
+            listed => listed.map_err(text)?,
+        };
+        let nodes: BTreeSet<NodeId> = folders.iter().map(|(_, first)| first.node).collect();
+        let mut found = BTreeMap::new();
+        for node in nodes {
+            if let Some(report) = self.report_of(node).await.map_err(text)? {
+                found.insert(node, report.stamp);
+            }
+        }
+        namesakes.check(run, found).map_err(|node| {
+            format!("another process writes reports as broker {node}: does a cluster with this id share the prefix?")
+        })?;
+        Ok(folders)
+    }
+
+    /// The report of a broker in the store; none if it is missing or damaged.
+    async fn report_of(&self, node: NodeId) -> Result<Option<Report>, archive::Error> {
+        let path = self.report_path(node);
+        match self.tier().storage.get_shared(&path, REPORT_BYTES_MAX).await {
+            Ok(bytes) => Ok(Report::decode(&bytes)),
+            Err(archive::Error::NotFound(_)) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
     /// The folders that this broker may have to sweep, each with its first object.
     async fn shared_folders(&self) -> Result<Vec<(String, ObjectId)>, archive::Error> {
         let (storage, cluster) = (&self.tier().storage, &self.node.cluster_id);
@@ -136,16 +173,7 @@ impl Tiering {
         let nodes: BTreeSet<NodeId> = assigned.iter().map(|(node, ..)| *node).collect();
         let mut reports = BTreeMap::new();
         for node in nodes.into_iter().filter(|node| *node != self.node.node_id) {
-            let report = match self
-                .tier()
-                .storage
-                .get_shared(&self.report_path(node), REPORT_BYTES_MAX)
-                .await
-            {
-                Ok(bytes) => Report::decode(&bytes),
-                Err(archive::Error::NotFound(_)) => None,
-                Err(error) => return Err(error),
-            };
+            let report = self.report_of(node).await?;
             let report = report.filter(|report| report.incarnation == incarnation(image, node));
             reports.extend(report.map(|report| (node, report)));
         }

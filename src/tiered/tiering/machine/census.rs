@@ -15,14 +15,20 @@ use crate::types::{LeaderEpoch, NodeId, Offset, TopicIdPartition, Uuid};
 use crate::wire::records::checksum;
 
 const VERSION: u8 = 0;
-const HEAD_BYTES: usize = 21;
+const HEAD_BYTES: usize = 45;
 const REPLICA_BYTES: usize = 32;
+/// So many rounds delete nothing after a sign of another cluster.
+const PAUSED_ROUNDS: u32 = 12;
+
+/// The run of a broker, and the number of a round in it. No two reports have the same.
+pub(crate) type Stamp = (Uuid, u64);
 
 /// The report of one broker.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Report {
     /// The incarnation of the broker. A later one may have other disks.
     pub(crate) incarnation: Uuid,
+    pub(crate) stamp: Stamp,
     /// The replicas that were read, each with the leader epoch and its high watermark at that time.
     pub(crate) replicas: BTreeMap<TopicIdPartition, (LeaderEpoch, Offset)>,
     /// The objects that their logs refer to.
@@ -34,10 +40,12 @@ fn uuid(bytes: &mut &[u8]) -> Uuid {
 }
 
 impl Report {
-    /// The version, the incarnation, the number of replicas, the replicas, the needs, and the CRC-32C of all that.
+    /// The version, the incarnation, the stamp, the number of replicas, the replicas, the needs, and their CRC-32C.
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut bytes = vec![VERSION];
         bytes.put_slice(self.incarnation.as_bytes());
+        bytes.put_slice(self.stamp.0.as_bytes());
+        bytes.put_u64(self.stamp.1);
         bytes.put_u32(self.replicas.len() as u32);
         for (id, (epoch, committed)) in &self.replicas {
             bytes.put_slice(id.topic_id.as_bytes());
@@ -59,13 +67,19 @@ impl Report {
             return None;
         }
         let incarnation = uuid(&mut body);
+        let stamp = (uuid(&mut body), body.get_u64());
         let len = (body.get_u32() as usize).checked_mul(REPLICA_BYTES)?;
         let (replicas, needs) = body.split_at_checked(len)?;
         let replicas = replicas.chunks(REPLICA_BYTES).map(|mut one| {
             let id = TopicIdPartition { topic_id: uuid(&mut one), partition: one.get_i32() };
             (id, (one.get_i32(), one.get_i64()))
         });
-        Some(Self { incarnation, replicas: replicas.collect(), needs: Needs::decode(needs)? })
+        Some(Self {
+            incarnation,
+            stamp,
+            replicas: replicas.collect(),
+            needs: Needs::decode(needs)?,
+        })
     }
 }
 
@@ -129,6 +143,38 @@ impl Census {
     }
 }
 
+/// Notices another cluster with the same id in the store, such as one that was started from copies of the disks. Its
+/// objects look unneeded here. It gives itself away by new reports in the name of a broker whose objects this one sweeps.
+#[derive(Debug, Default)]
+pub(crate) struct Namesakes {
+    /// The number of rounds so far.
+    pub(crate) rounds: u64,
+    /// The reports of the last round.
+    seen: BTreeMap<NodeId, Stamp>,
+    /// The broker of the last sign, and the rounds that are still paused.
+    paused: Option<(NodeId, u32)>,
+}
+
+impl Namesakes {
+    /// Takes the reports that a round has `found` for the brokers that `own_run` sweeps for. Error: nothing may be
+    /// deleted, because of the reports of this broker.
+    pub(crate) fn check(
+        &mut self,
+        own_run: Uuid,
+        found: BTreeMap<NodeId, Stamp>,
+    ) -> Result<(), NodeId> {
+        let sign = found.iter().find(|(node, stamp)| {
+            stamp.0 != own_run && self.seen.get(*node).is_some_and(|seen| seen != *stamp)
+        });
+        self.paused = match sign {
+            Some((node, _)) => Some((*node, PAUSED_ROUNDS)),
+            None => self.paused.filter(|(_, left)| *left > 1).map(|(node, left)| (node, left - 1)),
+        };
+        self.seen = found;
+        self.paused.map_or(Ok(()), |(node, _)| Err(node))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -143,6 +189,7 @@ mod tests {
     fn report(epoch: LeaderEpoch, committed: Offset, number: u64) -> Report {
         let mut report =
             Report { replicas: [(ID, (epoch, committed))].into(), ..Report::default() };
+        report.stamp = (Uuid::ONE, number);
         report.needs.add(object(number));
         report
     }
@@ -169,6 +216,20 @@ mod tests {
             [0, 8, 16, 80].map(|number| needs.has(object(number))),
             [false, true, false, true]
         );
+    }
+
+    #[test]
+    fn reports_that_another_process_goes_on_writing_pause_the_deletions() {
+        let [own, earlier, other] = [1, 2, 3].map(|byte| Uuid::from_bytes([byte; 16]));
+        let mut namesakes = Namesakes::default();
+        let mut check =
+            |first: Stamp, gone: Stamp| namesakes.check(own, [(1, first), (9, gone)].into());
+        assert_eq!(check((earlier, 70), (other, 5)), Ok(()));
+        assert_eq!(check((own, 1), (other, 5)), Ok(()));
+        assert_eq!(check((own, 2), (other, 6)), Err(9));
+        assert_eq!(check((earlier, 71), (other, 6)), Err(1));
+        assert!((1..PAUSED_ROUNDS).all(|round| check((own, round.into()), (other, 6)) == Err(1)));
+        assert_eq!(check((own, 99), (other, 6)), Ok(()));
     }
 
     #[test]
