@@ -12,6 +12,7 @@ use crate::client::Connection;
 use crate::client::mirrors::state::Point;
 use crate::error::ErrorCode;
 use crate::log::Log;
+use crate::log::reference::is_reference;
 use crate::types::{LeaderEpoch, Millis, NONE, Offset};
 use crate::wire::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
@@ -152,6 +153,10 @@ pub(super) fn append(
                 return Err(
                     led.fail(format!("A batch behind offset {end} has an impossible offset."))
                 );
+            }
+            // It would stand for other bytes here, or for none.
+            Ok(batch) if is_reference(batch.header()) => {
+                return Err(led.fail(format!("A batch behind offset {end} has an unknown codec.")));
             }
             Ok(batch) => first = first.or(Some(*batch.header())),
             Err(RecordsError::OldMagic(magic)) => {
