@@ -7,7 +7,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::OnceLock;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -86,6 +86,9 @@ pub struct Session {
     /// Whether the last request was too large to be started within one time slice. The next request waits until it is
     /// answered.
     pub is_long: AtomicBool,
+    /// The bytes of the last request that wait for a shared object. They count for `diskless.buffer.bytes`, and no
+    /// longer for the memory of requests.
+    pub collected: AtomicUsize,
     /// Dropped with the connection. Fetch sessions use it to tell which connection owns them.
     pub alive: Arc<()>,
     /// Set when an enveloped request has reached a node without the active controller.

@@ -106,6 +106,8 @@ struct InFlight {
     barrier: bool,
     /// The size of the request.
     bytes: usize,
+    /// The part of it that counts for the memory of requests.
+    charged: usize,
 }
 
 pub(crate) struct Connection {
@@ -123,6 +125,8 @@ pub(crate) struct Connection {
     in_flight: VecDeque<InFlight>,
     /// The size of the requests in flight.
     in_flight_bytes: usize,
+    /// The part of it that counts for the memory of requests: not the batches of diskless topics.
+    charged_bytes: usize,
     /// This connection's share of the memory for requests.
     share: Share,
     /// The memory from which the share comes after the login; none on other connections.
@@ -160,6 +164,7 @@ impl Connection {
             unsent,
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
+            charged_bytes: 0,
             share,
             members_memory,
             last_active: now,
@@ -226,7 +231,7 @@ impl Connection {
                 };
             }
             if self.share.is_held() {
-                self.share.keep(self.in_flight_bytes + self.input.len());
+                self.share.keep(self.charged_bytes + self.input.len());
             }
             let is_over = until.is_some_and(|until| moment.now() >= until);
             if progress && !is_over {
@@ -290,11 +295,14 @@ impl Connection {
             let Poll::Ready(answer) = polled else { break };
             let slot = front.answer.slot();
             // Only the first may be sent. A later one that is ready keeps its place.
-            self.in_flight_bytes -= self.in_flight.pop_front().map_or(0, |answered| answered.bytes);
+            if let Some(answered) = self.in_flight.pop_front() {
+                self.in_flight_bytes -= answered.bytes;
+                self.charged_bytes -= answered.charged;
+            }
             if let Err(closed) = self.give(answer, slot, moment) {
                 // Without this answer the client could not match the later ones.
                 self.in_flight.clear();
-                self.in_flight_bytes = 0;
+                (self.in_flight_bytes, self.charged_bytes) = (0, 0);
                 return self.close_when_answered(closed);
             }
             progress = true;
@@ -389,6 +397,7 @@ impl Connection {
             self.session = successor;
         }
         self.session.is_long.store(false, Ordering::Relaxed);
+        self.session.collected.store(0, Ordering::Relaxed);
         let mut answer = api::dispatch(&self.context, &self.session, frame, moment.now())
             .map_err(Closed::Refused)?;
         answer.set_ready_since(self.ready_since);
@@ -401,8 +410,10 @@ impl Connection {
             }
         }
         let barrier = !is_pipelined || self.session.is_long.load(Ordering::Relaxed);
-        self.in_flight.push_back(InFlight { answer, barrier, bytes });
+        let charged = bytes.saturating_sub(self.session.collected.load(Ordering::Relaxed));
+        self.in_flight.push_back(InFlight { answer, barrier, bytes, charged });
         self.in_flight_bytes += bytes;
+        self.charged_bytes += charged;
         Ok(())
     }
 
@@ -416,7 +427,7 @@ impl Connection {
             }
         }
         let room = self.input.room_wanted();
-        if !self.share.may_hold(self.in_flight_bytes + self.input.len() + room, cx) {
+        if !self.share.may_hold(self.charged_bytes + self.input.len() + room, cx) {
             // The node is the one to be waited for.
             self.last_active = Instant::now();
             return Ok(false);

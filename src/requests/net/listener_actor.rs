@@ -251,6 +251,7 @@ async fn serve(
         client_id: OnceLock::new(),
         mute: Mute::default(),
         is_long: AtomicBool::new(false),
+        collected: AtomicUsize::new(0),
         alive: Arc::default(),
         misdirected: None,
         successor: OnceLock::new(),

@@ -96,6 +96,7 @@ pub(in crate::api) fn session(
         // Not used: the throttle time is in the response, and the client's broker applies it.
         mute: Default::default(),
         is_long: Default::default(),
+        collected: Default::default(),
         alive: Arc::default(),
         misdirected: Some(Arc::default()),
         successor: Default::default(),

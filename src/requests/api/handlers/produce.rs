@@ -144,9 +144,15 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     let terms = Terms { acks, transactional_id: id.as_ref(), granted, has_latest_schemas: false };
     // All partitions get their batch before any reply is awaited. So they write at the same time, and the batches of
     // the next request come behind these in every inbox.
-    let (mut topics, mut slice) = (SmallVec::new(), TimeSlice::default());
+    let (mut topics, mut slice) = (SmallVec::<[StartedTopic; 1]>::new(), TimeSlice::default());
     for topic in request.topic_data.iter_mut() {
         topics.push(start_topic(&call, &image, terms, topic, &mut slice));
+    }
+    if call.session.collected.load(Ordering::Relaxed) > 0 {
+        // The names are parts of the frame, and would keep it in memory after the upload.
+        for topic in topics.iter_mut() {
+            topic.name = Text::from(topic.name.as_str());
+        }
     }
     let is_long = slice.is_over();
     if is_long {
@@ -349,7 +355,9 @@ fn try_start(
     }
     let sent = match replica.is_diskless().then(|| call.context.partitions.diskless()) {
         None => replica.append(append),
-        Some(Some(diskless)) => diskless.collect(&replica, checked.header, append),
+        Some(Some(diskless)) => diskless.collect(&replica, checked.header, append).inspect(|()| {
+            call.session.collected.fetch_add(bytes, Ordering::Relaxed);
+        }),
         Some(None) => Err(ErrorCode::KafkaStorageError),
     };
     sent.map_err(|code| refused(Some(&replica), code))?;
