@@ -27,6 +27,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 pub use resolving::Resolved;
 
@@ -47,6 +48,8 @@ pub struct Diskless {
     limits: Limits,
     collected: Mutex<collector::Collected>,
     cache: Mutex<cache::Cache>,
+    /// Changes at the end of each download for the cache.
+    downloaded: watch::Sender<()>,
     counts: Counts,
 }
 
@@ -94,6 +97,7 @@ impl Diskless {
             },
             collected: Mutex::default(),
             cache: Mutex::new(cache::Cache::new(cache_bytes)),
+            downloaded: watch::channel(()).0,
             counts: Counts::default(),
         })
     }

@@ -7,6 +7,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::cache::Looked;
@@ -70,6 +71,11 @@ fn from_position(bytes: &[u8], position: u64) -> &[u8] {
 }
 
 impl Diskless {
+    /// Changes when a download for the cache ends. A reader takes it before it looks, so that it misses none.
+    pub fn downloads(&self) -> watch::Receiver<()> {
+        self.downloaded.subscribe()
+    }
+
     /// The first of the `stored` batches whose objects are in the cache, at most `max_bytes` of them; with `min_one`
     /// the first one whatever its size. Starts the downloads for the others. An error only if it concerns the first.
     pub fn resolve_cached(
@@ -150,6 +156,7 @@ impl Diskless {
             tracing::warn!(%error, "a shared object cannot be read");
         }
         self.cache.lock().downloaded(object, found, Instant::now());
+        self.downloaded.send_replace(());
     }
 
     async fn read_range(

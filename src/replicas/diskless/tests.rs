@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use vltava_objects::object_store::{Faults, Memory};
 
 use super::cache::{Cache, Looked};
@@ -82,8 +82,9 @@ fn batches_keep_their_order_and_another_broker_reads_them() {
 
         let view = replica.view().await.unwrap();
         assert_eq!(reader.read_real(&view, (0, 12), 1 << 20).await.unwrap(), whole.batches);
+        let mut downloads = reader.downloads();
         while reader.resolve_cached(&stored, (1 << 20, false)).unwrap().batches != whole.batches {
-            sleep(Duration::from_millis(1)).await;
+            downloads.changed().await.unwrap();
         }
     });
 }

@@ -2,11 +2,12 @@
 //! here.
 //!
 //! A round never waits for the store. It takes the batches whose objects are in the cache, and a partition whose first
-//! object is still on its way is looked at again a moment later. The real bytes count for all limits.
+//! object is still on its way waits as one in remote storage does. The real bytes count for all limits.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::fetch_read::Read;
@@ -22,16 +23,17 @@ use crate::partition::replica::Replica;
 pub(super) const RESOLVED_BYTES_MAX: usize = 16 << 20;
 /// The most that is read of a partition's references for a consumer, in bytes.
 pub(super) const REFERENCES_BYTES_MAX: usize = 256 << 10;
-/// The pause before the next look at a download.
-const PAUSE: Duration = Duration::from_millis(5);
+/// The longest pause before the next look. The cache may get room without the end of a download.
+const PAUSE: Duration = Duration::from_millis(50);
 
 /// Puts the real batches in the place of the references in `read`. `room` is the rest of the response, and whether a
-/// larger first batch is sent all the same.
+/// larger first batch is sent all the same. `download` is set if the partition waits for an object.
 pub(super) fn resolve(
     call: &Call,
     (replica, wanted): (&Arc<Replica>, &Wanted),
     (left, min_one): (usize, bool),
     mut read: Read,
+    download: &mut Option<watch::Receiver<()>>,
 ) -> Read {
     let (slices, mut stored) = (std::mem::take(&mut read.slices), Vec::new());
     let is_read = slices.iter().all(|slice| slice.read_into(&mut stored).is_ok());
@@ -39,12 +41,16 @@ pub(super) fn resolve(
         return failed(read, ErrorCode::KafkaStorageError);
     };
     let limit = usize::try_from(wanted.max_bytes).unwrap_or(0);
+    let downloads = diskless.downloads();
     match diskless.resolve_cached(&stored, (limit.min(left), min_one)) {
         Ok(Resolved { batches, is_loading, .. }) if batches.is_empty() => {
             // New records of this partition are no reason for another round.
             (read.view, read.is_behind) = (None, false);
             read.counted = if is_loading { 0 } else { limit };
-            read.withheld = is_loading.then(|| Instant::now() + PAUSE);
+            if is_loading {
+                (read.source, read.withheld) = (Source::Remote, Some(Instant::now() + PAUSE));
+                *download = Some(downloads);
+            }
             read
         }
         Ok(Resolved { batches, is_cut, .. }) => {

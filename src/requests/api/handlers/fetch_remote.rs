@@ -12,12 +12,13 @@
 //! ```
 
 use std::collections::BTreeMap;
-use std::future::poll_fn;
+use std::future::{pending, poll_fn};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::Duration;
 
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::fetch_diskless::{self, RESOLVED_BYTES_MAX};
@@ -57,6 +58,8 @@ pub(in crate::api) struct RemoteReads(Option<Box<Waiting>>, usize);
 
 struct Waiting {
     reads: BTreeMap<(TopicIdPartition, Offset), Kept>,
+    /// Some if the present round waits for a shared object. Changes when a download ends.
+    download: Option<watch::Receiver<()>>,
     /// The end of `remote.fetch.max.wait.ms`.
     deadline: Instant,
     /// When a round has first had remote records.
@@ -97,6 +100,7 @@ impl RemoteReads {
         if let Some(waiting) = &mut self.0 {
             waiting.reads.retain(|_, kept| kept.part.take().is_some());
             waiting.bytes = 0;
+            waiting.download = None;
         }
     }
 
@@ -111,8 +115,20 @@ impl RemoteReads {
     ) -> Read {
         if !read.slices.is_empty() && limits.follower.is_none() && replica.is_diskless() {
             let left = room.0.min(RESOLVED_BYTES_MAX.saturating_sub(self.1));
-            read = fetch_diskless::resolve(call, (replica, wanted), (left, room.1), read);
+            let mut download = None;
+            read = fetch_diskless::resolve(
+                call,
+                (replica, wanted),
+                (left, room.1),
+                read,
+                &mut download,
+            );
             self.1 += read.bytes();
+            if download.is_some() {
+                let waiting = self.0.get_or_insert_with(|| Box::new(Waiting::new(call)));
+                // The first of a round has missed the least.
+                waiting.download = waiting.download.take().or(download);
+            }
         }
         if matches!(read.source, Source::Local) {
             return read;
@@ -153,7 +169,7 @@ impl RemoteReads {
         let (local, remote): (Vec<_>, Vec<_>) =
             reads.iter().partition(|read| matches!(read.source, Source::Local));
         let counted: usize = local.iter().map(|read| read.counted()).sum();
-        let is_awaiting = waiting.awaited().next().is_some();
+        let is_awaiting = waiting.awaited().next().is_some() || waiting.download.is_some();
         let is_enough = counted >= limits.min_bytes && (counted > 0 || !is_awaiting);
         Some(if is_enough || reads.iter().any(Read::ends_wait) {
             now
@@ -173,12 +189,24 @@ impl RemoteReads {
     pub(in crate::api) async fn ended_or(&self, mut other: impl Future<Output = ()> + Unpin) {
         let Some(waiting) = &self.0 else { return other.await };
         let mut ends: Vec<_> = waiting.awaited().map(|read| Box::pin(read.ended())).collect();
-        poll_fn(|cx| match ends.iter_mut().any(|end| end.as_mut().poll(cx).is_ready()) {
-            true => Poll::Ready(()),
-            false => std::pin::Pin::new(&mut other).poll(cx),
+        let mut downloaded = Box::pin(changed(waiting.download.clone()));
+        poll_fn(|cx| {
+            let has_ended = downloaded.as_mut().poll(cx).is_ready()
+                || ends.iter_mut().any(|end| end.as_mut().poll(cx).is_ready());
+            if has_ended { Poll::Ready(()) } else { std::pin::Pin::new(&mut other).poll(cx) }
         })
         .await;
     }
+}
+
+/// Ready at the next change; never without a channel.
+async fn changed(channel: Option<watch::Receiver<()>>) {
+    if let Some(mut channel) = channel
+        && channel.changed().await.is_ok()
+    {
+        return;
+    }
+    pending::<()>().await;
 }
 
 impl Waiting {
@@ -186,6 +214,7 @@ impl Waiting {
         let wait_ms = u64::try_from(call.context.config.load().remote_fetch_max_wait_ms());
         Self {
             reads: BTreeMap::new(),
+            download: None,
             deadline: Instant::now() + Duration::from_millis(wait_ms.unwrap_or(0)),
             first_at: None,
             bytes: 0,
