@@ -275,6 +275,9 @@ impl Round {
     async fn keep(&mut self, replica: &Arc<Replica>) -> Result<(), ErrorCode> {
         let (now, tasks) = (self.spec.clock.now(), self.tasks.clone());
         let needs_room = self.full.contains(&replica.log_dir());
+        if replica.is_diskless() && tasks.contains(&Task::Retention) {
+            measure_segments(replica).await?;
+        }
         let turn = replica.with_log(move |log| take_turn(log, &tasks, needs_room, now)).await?;
         match turn.retained {
             Ok(retained) => self.spec.metrics.logs.deleted(retained.segments, retained.bytes),
@@ -346,6 +349,24 @@ async fn flush(
         }
         Err(_) => Err(ErrorCode::UnknownServerError),
     }
+}
+
+/// Has the segments of a diskless log learn their real sizes, if retention wants them. After a start that reads them
+/// all, which must not hold up the partition's thread.
+async fn measure_segments(replica: &Replica) -> Result<(), ErrorCode> {
+    let settings = replica.settings().log.clone();
+    if settings.retention_bytes < 0
+        && settings.tier.is_none_or(|tier| tier.local_retention_bytes < 0)
+    {
+        return Ok(());
+    }
+    let segments = replica.view().await?.segments();
+    let measuring = crate::blocking::spawn_blocking(move || {
+        for segment in segments.iter() {
+            settings.counted_size(segment);
+        }
+    });
+    measuring.await.map_err(|_| ErrorCode::UnknownServerError)
 }
 
 /// The part of the work that a partition's actor does.
