@@ -11,18 +11,37 @@ use crate::wire::messages::api_versions::ApiVersionsRequest;
 pub(super) const SOFTWARE: &str = "vltava";
 /// The number of the tagged field. Kafka counts its own up from 0.
 const TAG: u32 = 30_304;
+/// The number of a second empty field, from a broker that can serve diskless topics.
+const DISKLESS_TAG: u32 = 30_305;
 /// The version to ask in. Every KRaft node knows it, and it has tagged fields.
 const VERSION: i16 = 3;
 
+/// Whether a client with this `software` is Vltava.
+pub fn is_own(software: &str) -> bool {
+    software == SOFTWARE
+}
+
 /// Marks the response to a client with this `software` as Vltava's.
-pub fn attach(tags: &mut UnknownTags, software: &str) {
-    if software == SOFTWARE {
+pub fn attach(tags: &mut UnknownTags, software: &str, serves_diskless: bool) {
+    if is_own(software) {
         tags.push(TAG, &[]);
+        if serves_diskless {
+            tags.push(DISKLESS_TAG, &[]);
+        }
     }
 }
 
 /// Whether Vltava is at the other end.
 pub async fn is_vltava(connection: &Connection) -> Result<bool, ClientError> {
+    has_tag(connection, TAG).await
+}
+
+/// Whether the other end knows diskless topics, and has a store for them.
+pub async fn serves_diskless(connection: &Connection) -> Result<bool, ClientError> {
+    has_tag(connection, DISKLESS_TAG).await
+}
+
+async fn has_tag(connection: &Connection, wanted: u32) -> Result<bool, ClientError> {
     let request = ApiVersionsRequest {
         client_software_name: SOFTWARE.to_owned(),
         client_software_version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -30,5 +49,5 @@ pub async fn is_vltava(connection: &Connection) -> Result<bool, ClientError> {
     };
     let answer = connection.send(&request, VERSION).await?;
     ClientError::check(answer.error_code, None)?;
-    Ok(answer.unknown_tags.iter().any(|(tag, _)| tag == TAG))
+    Ok(answer.unknown_tags.iter().any(|(tag, _)| tag == wanted))
 }

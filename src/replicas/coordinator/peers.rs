@@ -58,15 +58,15 @@ impl Peers {
         })
     }
 
-    /// Whether the broker `node` runs Vltava.
+    /// Whether the broker `node` knows diskless topics, and has a store for them.
     ///
     /// # Errors
     /// As for [`Peers::ask`].
-    pub async fn is_vltava(&self, node: NodeId) -> Result<bool, ErrorCode> {
+    pub async fn serves_diskless(&self, node: NodeId) -> Result<bool, ErrorCode> {
         let address = self.address(node).ok_or(ErrorCode::BrokerNotAvailable)?;
         let asking = async {
             let connection = self.connections.connection(&address).await?;
-            identity::is_vltava(&connection).await
+            identity::serves_diskless(&connection).await
         };
         asking.await.map_err(Into::into)
     }

@@ -1,10 +1,12 @@
-//! Keeps diskless topics out of a cluster in which brokers of Kafka take part: they cannot read references.
+//! Keeps diskless topics out of a cluster with a broker that cannot read references: one of Kafka, an older one of
+//! Vltava, or one without a store.
 
 use std::time::Duration;
 
 use tokio::time::timeout;
 
 use super::context::{Call, ListenerKind};
+use crate::client::identity;
 use crate::config::{DISKLESS_ENABLE, is_true};
 use crate::coordinator::together::together;
 use crate::error::ErrorCode;
@@ -20,13 +22,12 @@ fn is_diskless(topic: &CreatableTopic) -> bool {
     settings.any(|one| one.name == DISKLESS_ENABLE && one.value.as_deref().is_some_and(is_true))
 }
 
-/// Removes the diskless topics from a request unless all brokers run Vltava, and gives their results.
+/// Removes the diskless topics from a request unless all brokers can serve them, and gives their results.
 pub(super) async fn refuse_diskless(
     call: &Call,
     request: &mut CreateTopicsRequest,
 ) -> Vec<CreatableTopicResult> {
-    // A controller cannot reach the brokers. The one that has forwarded the request has asked them.
-    if call.session.kind == ListenerKind::Controller || !request.topics.iter().any(is_diskless) {
+    if !request.topics.iter().any(is_diskless) {
         return Vec::new();
     }
     let Some((code, why)) = obstacle(call).await else { return Vec::new() };
@@ -34,23 +35,39 @@ pub(super) async fn refuse_diskless(
     let result = |topic: CreatableTopic| CreatableTopicResult {
         name: topic.name,
         error_code: code.code(),
-        error_message: Some(format!("A diskless topic needs Vltava on all brokers, and {why}.")),
+        error_message: Some(format!(
+            "A diskless topic needs Vltava with a store on all brokers, and {why}."
+        )),
         ..Default::default()
     };
     refused.map(result).collect()
 }
 
-/// The first broker that is not known to run Vltava. One that is down may come back as Kafka.
+/// The first broker that is not known to serve diskless topics. One that is down may come back as Kafka.
 async fn obstacle(call: &Call) -> Option<(ErrorCode, String)> {
+    if call.session.kind == ListenerKind::Controller {
+        // A controller cannot reach the brokers. One of Vltava that forwards the request has asked them.
+        let is_forwarded = call.session.misdirected.is_some();
+        let is_asked = is_forwarded
+            && call.session.software.get().is_none_or(|(name, _)| identity::is_own(name));
+        let why = "only such a broker can check that: send the request to one";
+        return (!is_asked).then(|| (ErrorCode::InvalidConfig, why.to_owned()));
+    }
     let (context, image) = (&call.context, call.context.image());
+    if context.partitions.diskless().is_none() {
+        let why = format!("broker {} lacks remote.log.storage.system.enable=true", context.node_id);
+        return Some((ErrorCode::InvalidConfig, why));
+    }
     let others = image.cluster.brokers.keys().copied().filter(|node| *node != context.node_id);
-    let questions =
-        others.map(async |node| match timeout(ANSWER_MAX, context.brokers.is_vltava(node)).await {
+    let questions = others.map(async |node| {
+        match timeout(ANSWER_MAX, context.brokers.serves_diskless(node)).await {
             Ok(Ok(true)) => None,
-            Ok(Ok(false)) => {
-                Some((ErrorCode::InvalidConfig, format!("broker {node} runs Apache Kafka")))
-            }
+            Ok(Ok(false)) => Some((
+                ErrorCode::InvalidConfig,
+                format!("broker {node} runs Apache Kafka or an older Vltava, or has no store"),
+            )),
             _ => Some((ErrorCode::BrokerNotAvailable, format!("broker {node} does not answer"))),
-        });
+        }
+    });
     together(questions).await.into_iter().flatten().next()
 }

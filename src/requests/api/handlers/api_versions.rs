@@ -47,7 +47,8 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
         return Ok(answered(call.head(), &response));
     }
     let mut response = response(&call);
-    identity::attach(&mut response.unknown_tags, &request.client_software_name);
+    let has_store = call.context.partitions.diskless().is_some();
+    identity::attach(&mut response.unknown_tags, &request.client_software_name, has_store);
     let software = (request.client_software_name, request.client_software_version);
     if software.0.len() + software.1.len() <= SOFTWARE_BYTES_MAX {
         note_software(&call, software);

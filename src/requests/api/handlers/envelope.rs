@@ -89,7 +89,8 @@ pub(in crate::api) fn session(
             Principal::new(&principal.r#type, &principal.name)
                 .by_token(principal.token_authenticated),
         ),
-        software: Default::default(),
+        // The broker's: the envelope does not name that of the client.
+        software: call.session.software.clone(),
         software_mark: Default::default(),
         by_follower: Default::default(),
         client_id: Default::default(),

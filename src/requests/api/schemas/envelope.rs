@@ -108,7 +108,11 @@ fn serve(call: Call, reader: Reader) -> Result<Pending, Refusal> {
         let answered = match (session, request) {
             (Err(code), _) => Err(code),
             (Ok(session), None) => {
-                let successor = Arc::new(Session { misdirected: None, ..session });
+                let successor = Arc::new(Session {
+                    misdirected: None,
+                    software: Default::default(),
+                    ..session
+                });
                 call.session
                     .successor
                     .set(successor)
