@@ -6,6 +6,7 @@ mod closing;
 mod cordoned;
 mod dead_letters;
 mod disk;
+mod diskless;
 mod harness;
 mod health;
 mod heartbeats;

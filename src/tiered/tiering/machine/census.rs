@@ -144,7 +144,7 @@ impl Census {
 }
 
 /// Notices another cluster with the same id in the store, such as one that was started from copies of the disks. Its
-/// objects look unneeded here. It gives itself away by new reports in the name of a broker whose objects this one sweeps.
+/// objects look unneeded here. The sign of it is a new report in the name of a broker that this one sweeps for.
 #[derive(Debug, Default)]
 pub(crate) struct Namesakes {
     /// The number of rounds so far.
