@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use crate::tidy::{crates, modules};
 
-const PAGES: [&str; 20] = [
+const PAGES: [&str; 21] = [
     "README.md",
     "CONTRIBUTING.md",
     "ARCHITECTURE.md",
@@ -19,6 +19,7 @@ const PAGES: [&str; 20] = [
     "docs/http.md",
     "docs/install.md",
     "docs/metrics.md",
+    "docs/mirror-copier.md",
     "docs/operations.md",
     "docs/performance.md",
     "docs/queues.md",

@@ -5,6 +5,7 @@
 //! vltava.mirror:link:<name>:<setting>
 //! vltava.mirror:topic:<topic id>
 //! vltava.mirror:partition:<topic id>:<number>
+//! vltava.mirror:partition:<topic id>:<number>:cut
 //! ```
 
 use std::collections::BTreeMap;
@@ -14,7 +15,7 @@ use super::image::Image;
 use super::topics::TopicImage;
 use crate::client::mirrors::link::Link;
 use crate::client::mirrors::state::{Mirror, Phase, Stored};
-use crate::types::{PartitionId, TopicId};
+use crate::types::{Offset, PartitionId, TopicId};
 
 /// The start of all names.
 pub const MIRROR: &str = "vltava.mirror:";
@@ -32,6 +33,16 @@ pub fn topic_key(id: TopicId) -> String {
 /// The name of a partition's state.
 pub fn partition_key(id: TopicId, partition: PartitionId) -> String {
     format!("{MIRROR}partition:{id}:{partition}")
+}
+
+/// The name of a partition's [`cut`].
+pub fn cut_key(id: TopicId, partition: PartitionId) -> String {
+    format!("{}:cut", partition_key(id, partition))
+}
+
+/// The offset at which a start cuts an existing partition, until the offsets of groups are moved back to it.
+pub fn cut(image: &Image, id: TopicId, partition: PartitionId) -> Option<Offset> {
+    image.configs.copies().get(&cut_key(id, partition))?.parse().ok()
 }
 
 /// The entries whose names begin with `start`, by the rest of their names.

@@ -103,6 +103,10 @@ fn excluded(topic: &str, key: &str) -> ApiError {
 /// Passes the records of changed settings on, unless they contradict a mirror.
 pub(super) fn check_settings(image: &Image, records: Vec<VersionedRecord>) -> Decided {
     for (record, _) in &records {
+        // Such a setting of all brokers would name another owner of a link, whose rights the copier has.
+        if matches!(record, MetadataRecord::Config(it) if it.name.starts_with(mirrors::MIRROR)) {
+            return Err(invalid("The state of cluster mirrors is no setting."));
+        }
         if let MetadataRecord::Config(config) = record
             && config.resource_type == ResourceType::TOPIC.0
             && EXCLUDED.contains(&config.name.as_str())
@@ -327,6 +331,8 @@ impl Machine {
                 return Err(invalid(format!("Topic '{name}' has just changed. Try again.")));
             }
             records.push(set_stored(topic.id, partition, &Stored { keep, ..Stored::default() }));
+            let cut = keep.map(|keep| keep.offset.to_string());
+            records.push(set(mirrors::cut_key(topic.id, partition), cut));
         }
         Ok(records)
     }
@@ -384,6 +390,11 @@ impl Machine {
                     true => self.grow(&more, permits),
                     false => Err(invalid("The source has too many partitions.")),
                 }
+            }
+            ("rewound", ..) if number::<i64>(resource, "generation")? == mirror.generation => {
+                let numbers = topic.partitions.iter().map(|(partition, _)| partition);
+                let cut = numbers.filter(|it| mirrors::cut(image, topic.id, *it).is_some());
+                Ok(cut.map(|it| set(mirrors::cut_key(topic.id, it), None)).collect())
             }
             ("reopen", Phase::Draining, _) => {
                 Ok(change_all(image, &topic, |stored| Stored { stop: None, ..stored }))

@@ -264,7 +264,7 @@ impl State {
     }
 
     /// About the bytes that it takes in memory.
-    pub(super) const fn bytes(&self) -> usize {
+    pub const fn bytes(&self) -> usize {
         self.bytes
     }
 

@@ -15,12 +15,21 @@ pub const THROTTLE: &str = "mirror.throttle.bytes.per.second";
 pub const REFRESH_MS: &str = "mirror.metadata.refresh.interval.ms";
 /// The time between two copies of settings, ACLs and offsets.
 pub const SYNC_MS: &str = "mirror.sync.interval.ms";
+/// Whether quotas are copied.
+pub const QUOTAS: &str = "mirror.quotas.enable";
+/// Whether schemas are copied.
+pub const SCHEMAS: &str = "mirror.schemas.enable";
+/// The topic of the source's schema registry.
+pub const SCHEMAS_TOPIC: &str = "mirror.schemas.topic";
+/// The address and the principal of the user with whose rights the copier writes. Brokers set it, and never list it.
+pub const OWNER: &str = "mirror.owner";
 
 /// The settings that are numbers, each with its least value and its default.
 const NUMBERS: [(&str, i64, i64); 3] =
     [(THROTTLE, 1, i64::MAX), (REFRESH_MS, 100, 30_000), (SYNC_MS, 100, 30_000)];
 /// The settings that are lists of regular expressions.
-const FILTERS: [&str; 6] = [
+const FILTERS: [&str; 7] = [
+    "mirror.topic.properties.exclude",
     "mirror.topics.include",
     "mirror.topics.exclude",
     "mirror.groups.include",
@@ -67,7 +76,42 @@ fn items(list: &str) -> impl Iterator<Item = &str> {
     list.split(',').map(str::trim).filter(|item| !item.is_empty())
 }
 
+/// A choice of names by regular expressions.
+#[derive(Debug)]
+pub struct Filter {
+    include: Vec<re2::Pattern>,
+    exclude: Vec<re2::Pattern>,
+}
+
+impl Filter {
+    /// Whether it includes nothing.
+    pub fn is_empty(&self) -> bool {
+        self.include.is_empty()
+    }
+
+    /// Whether `name` is chosen. It is not if an expression is too large to tell.
+    pub fn matches(&self, name: &str) -> bool {
+        self.include.iter().any(|pattern| pattern.is_match(name) == Ok(true))
+            && self.exclude.iter().all(|pattern| pattern.is_match(name) == Ok(false))
+    }
+}
+
 impl Link {
+    /// The filter of `topics`, `topic.properties`, `groups` or `acls`.
+    pub fn filter(&self, kind: &str) -> Filter {
+        let patterns = |end: &str, default: &str| -> Vec<re2::Pattern> {
+            let list = self.get(&format!("mirror.{kind}.{end}")).unwrap_or(default);
+            items(list).filter_map(|item| re2::compile(item).ok()).collect()
+        };
+        let included = if matches!(kind, "topics" | "acls") { "" } else { ".*" };
+        Filter { include: patterns("include", included), exclude: patterns("exclude", "") }
+    }
+
+    /// Whether [`QUOTAS`] or [`SCHEMAS`] is switched on.
+    pub fn is_on(&self, key: &str) -> bool {
+        self.get(key).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+    }
+
     /// One setting.
     pub fn get(&self, key: &str) -> Option<&str> {
         self.settings.get(key).map(String::as_str)
@@ -114,6 +158,10 @@ impl Link {
                 .then_some(())
                 .ok_or(format!("{key} must be a number from {least} on."));
         }
+        if [QUOTAS, SCHEMAS].contains(&key) {
+            let is_valid = value.trim().to_ascii_lowercase().parse::<bool>().is_ok();
+            return is_valid.then_some(()).ok_or(format!("{key} must be true or false."));
+        }
         if FILTERS.contains(&key) {
             let compiled = items(value).try_for_each(|item| re2::compile(item).map(drop));
             return compiled.map_err(|why| format!("{key}: {why}"));
@@ -121,7 +169,7 @@ impl Link {
         if is_of_security(key) && self.get(PROTOCOL).is_none() {
             return Err(format!("{key} has no effect without {PROTOCOL}."));
         }
-        match is_of_security(key) || [BOOTSTRAP, PROTOCOL].contains(&key) {
+        match is_of_security(key) || [BOOTSTRAP, PROTOCOL, SCHEMAS_TOPIC, OWNER].contains(&key) {
             true => Ok(()),
             false => Err(format!("A cluster mirror has no setting {key}.")),
         }

@@ -3,11 +3,13 @@
 //! The requests of KIP-1279 are not final, so these are IncrementalAlterConfigs and DescribeConfigs, with kinds of
 //! resources that Kafka does not have. [`link`] has the settings of a link, [`state`] those of topics and partitions.
 
+pub mod copier;
 pub mod link;
 pub mod state;
 
 use std::collections::BTreeMap;
 
+use self::copier::{CopierStatus, Outcome, Part};
 use self::link::Link;
 use self::state::{Described, Mirror, Status};
 use super::{ClientError, Cluster};
@@ -24,7 +26,8 @@ use crate::wire::messages::incremental_alter_configs::{
 pub const LINK: i8 = 100;
 /// The kind of a mirrored topic, by its name.
 pub const TOPIC: i8 = 101;
-/// The kind of a broker's report: of a topic by its id, or of a partition by `id:number`.
+/// The kind of a broker's report: of a topic by its id, or of a partition by `id:number`. It is described by the
+/// name of a link, for the last round of its copier.
 pub const REPORT: i8 = 102;
 /// The kind of the records that a start would remove, by `link:topic`.
 pub const PREVIEW: i8 = 103;
@@ -196,6 +199,30 @@ pub async fn list(cluster: &mut Cluster) -> Result<Vec<Link>, ClientError> {
         }
     }
     Ok(links.into_iter().map(|(name, settings)| Link { name, settings }).collect())
+}
+
+/// The last round of each part of a link's copier.
+pub async fn copier_status(cluster: &mut Cluster, link: &str) -> Result<CopierStatus, ClientError> {
+    require_vltava(cluster).await?;
+    let request = question(REPORT, link);
+    let mut all = entries(cluster.ask(&request).await?)?;
+    // The copier moves when brokers come and go.
+    for id in cluster.node_ids().await? {
+        let Ok(connection) = cluster.node(id).await else { continue };
+        all.extend(connection.ask(&request).await.and_then(entries).unwrap_or_default());
+    }
+    let mut status = CopierStatus::default();
+    for (name, text) in all {
+        let part = Part::ALL.into_iter().find(|part| part.name() == name);
+        if let Some((part, outcome)) = part.zip(Outcome::decode(&text)) {
+            if status.parts.get(&part).is_none_or(|known| known.at < outcome.at) {
+                status.parts.insert(part, outcome);
+            }
+        } else if name == "owner" {
+            status.owner = text;
+        }
+    }
+    Ok(status)
 }
 
 /// A topic's entry has its name, and is followed by those of its partitions, `topic:number`.

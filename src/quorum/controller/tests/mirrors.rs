@@ -44,6 +44,15 @@ fn a_topic_is_writable_only_after_each_step_of_its_stop() {
     let start = [("plan", plan.as_str()), ("topic.id", id.as_str()), ("partition", keep.as_str())];
     assert_eq!(ask(cluster, (TOPIC, "t"), "start", &start), fine);
     assert!(mirrors::is_mirrored(cluster.machine.image(), "t"));
+    assert_eq!(mirrors::cut(cluster.machine.image(), ID, 0), Some(0));
+    let rewound = |cluster: &mut Cluster, generation: &str| {
+        ask(cluster, (REPORT, &id), "rewound", &[("generation", generation)]);
+        mirrors::cut(cluster.machine.image(), ID, 0).is_none()
+    };
+    assert!(!rewound(cluster, "7") && rewound(cluster, "0"));
+    let owner = mirrors::link_key("east", "mirror.owner");
+    let forged = ask(cluster, (4, ""), "set", &[(owner.as_str(), "::1 User:admin")]);
+    assert_ne!(forged, fine);
     assert!(copies::catch_up(cluster.machine.image()).is_empty(), "a new controller keeps all");
     assert_eq!(ask(cluster, (LINK, "east"), "delete", &[]), ErrorCode::PolicyViolation);
 

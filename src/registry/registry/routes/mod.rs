@@ -1,7 +1,8 @@
 //! THE TABLE OF ROUTES, and the parts that all of them use. `reading` and `listing` answer from the state;
-//! `registering`, `deleting` and `configuring` also make records.
+//! `registering`, `copying`, `deleting` and `configuring` also make records.
 
 mod configuring;
+mod copying;
 mod deleting;
 mod listing;
 mod reading;
@@ -121,6 +122,7 @@ fn route(call: &mut Call<'_>) -> Result<Answer, Fault> {
         ("GET" | "PUT" | "DELETE", [kind @ ("config" | "mode"), name @ ..]) if name.len() < 2 => {
             configuring::route(call, kind, name.first().copied().unwrap_or_default())?
         }
+        ("PUT", ["copies"]) => copying::store(call)?,
         ("GET", ["contexts"]) => listing::contexts(call)?,
         ("DELETE", ["contexts", name]) => return deleting::context(call, name),
         ("GET", ["v1", "metadata", "id"]) => {

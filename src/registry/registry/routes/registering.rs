@@ -16,7 +16,7 @@ use crate::registry::{json, names};
 use crate::schema::Strictness;
 
 /// The highest id to which an import may raise the count of a context. New schemas need the ids above it.
-const IMPORTED_ID_MAX: i32 = 2_000_000_000;
+pub(super) const IMPORTED_ID_MAX: i32 = 2_000_000_000;
 
 /// The body of these requests.
 struct Sent {

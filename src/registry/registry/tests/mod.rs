@@ -1,5 +1,6 @@
 //! Tests of the registry by its requests, over a topic in memory.
 
+mod copies;
 mod limits;
 mod routes;
 mod topics;

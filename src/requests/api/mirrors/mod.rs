@@ -8,7 +8,8 @@
 //!    `fetching` task for each broker of the source. `copying` and `leading` change their logs, and report to the
 //!    controller.
 //! 4. `settling` does the work that needs no source: the cut before a start, and the markers of a stop.
-//! 5. `steward` does the work for whole topics, on one broker of the cluster.
+//! 5. `steward` does the work for whole topics, on one broker of the cluster. There `copier` brings over offsets,
+//!    settings, ACLs, quotas and schemas.
 //!
 //! # What must stay true
 //!
@@ -21,6 +22,7 @@
 //!   is copied: an absent replica could have other records under the same epochs.
 
 pub mod actor;
+mod copier;
 mod copying;
 mod dispatching;
 mod fetching;
@@ -61,12 +63,19 @@ struct Progress {
 pub struct Mirrors {
     transport: Transport,
     progress: Mutex<BTreeMap<TopicIdPartition, Arc<Mutex<Progress>>>>,
+    copied: Mutex<copier::Outcomes>,
 }
 
 impl Mirrors {
     /// For a broker that reaches other clusters over `transport`.
     pub fn new(transport: Transport) -> Self {
-        Self { transport, progress: Mutex::default() }
+        Self { transport, progress: Mutex::default(), copied: Mutex::default() }
+    }
+
+    /// The number of failed rounds of the copiers on this broker, with the names of the link and of the part.
+    pub fn copier_failures(&self) -> Vec<(String, &'static str, u64)> {
+        let all = self.copied.lock();
+        all.iter().map(|((link, part), (_, count))| (link.clone(), part.name(), *count)).collect()
     }
 }
 
@@ -95,7 +104,7 @@ fn describe(context: &Context, image: &Image, topic: &TopicImage, mirror: Mirror
             }
         }
         if mirror.phase == Phase::Draining && status.stored.stop.is_some() {
-            let text = "It waits for the other partitions, and for the source to confirm all ends.";
+            let text = "It waits for the other partitions, the copier, and the source to confirm all ends.";
             status.problem = Some(text.to_owned());
         }
         partitions.push(status);

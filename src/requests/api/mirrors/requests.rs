@@ -7,11 +7,11 @@
 //! | a change of a topic | AlterConfigs on it too; Create to start it; Delete to truncate it |
 //! | a broker's report | ClusterAction |
 
-use super::{settling, source};
+use super::{copier, settling, source};
 use crate::api::context::{Call, Context, ListenerKind};
 use crate::api::{forward, permissions};
 use crate::client::identity;
-use crate::client::mirrors::link::is_secret;
+use crate::client::mirrors::link::{OWNER, is_secret};
 use crate::client::mirrors::state::Stored;
 use crate::client::mirrors::{
     ACTION, LINK, PREVIEW, REPORT, TOPIC, TRUNCATE, entry_of, resource_with,
@@ -63,6 +63,7 @@ async fn try_alter(
             return Err(invalid("A request changes one cluster mirror or one topic."));
         };
         authorize(call, resource)?;
+        copier::owner::stamp(call, resource);
         let is_start =
             resource.resource_type == TOPIC && entry_of(resource, ACTION) == Some("start");
         if is_start && call.session.kind == ListenerKind::Broker {
@@ -184,7 +185,8 @@ async fn entries(call: &Call, resource: &DescribeConfigsResource) -> Result<Entr
     match resource.resource_type {
         LINK => {
             for link in mirrors::links(&image).into_iter().filter(|link| is_wanted(&link.name)) {
-                entries.extend(link.settings.iter().map(|(key, value)| {
+                let listed = link.settings.iter().filter(|(key, _)| *key != OWNER);
+                entries.extend(listed.map(|(key, value)| {
                     (format!("{}:{key}", link.name), (!is_secret(key)).then(|| value.clone()))
                 }));
             }
@@ -197,6 +199,12 @@ async fn entries(call: &Call, resource: &DescribeConfigsResource) -> Result<Entr
                     (format!("{}:{}", one.topic, status.partition), Some(status.encode()))
                 }));
             }
+        }
+        REPORT => {
+            let unknown = format!("There is no cluster mirror '{name}'.");
+            let link = mirrors::link(&image, name);
+            let link = link.ok_or_else(|| ApiError::new(ErrorCode::ResourceNotFound, unknown))?;
+            entries = copier::entries(context, &link);
         }
         _ => return Err(invalid("This kind of resource has no description.")),
     }

@@ -8,13 +8,14 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
+use super::copier::{Copier, Mirrored};
 use super::dispatching::refresh_interval;
 use super::leading;
 use super::source::{self, Missing};
 use crate::api::context::Context;
 use crate::client::mirrors::link::Link;
 use crate::client::mirrors::state::{Mirror, Phase, Stop};
-use crate::client::mirrors::{REPORT, resource_with};
+use crate::client::mirrors::{ACTION, REPORT, entry_of, resource_with};
 use crate::client::{Cluster, offsets};
 use crate::metadata::topics::TopicImage;
 use crate::metadata::{Image, mirrors};
@@ -39,6 +40,10 @@ impl Topic {
     fn report(&self, action: &str, entry: Option<(&str, String)>) -> AlterConfigsResource {
         let entries = entry.map(|(name, value)| (name, Some(value)));
         resource_with((REPORT, &self.image.id.to_string()), action, entries)
+    }
+
+    fn mirrored(&self) -> Mirrored {
+        (self.image.clone(), self.mirror.clone())
     }
 
     fn is_drained(&self) -> bool {
@@ -71,18 +76,24 @@ fn topics(context: &Context, image: &Image, link: &Link) -> Vec<Topic> {
 }
 
 pub(super) async fn run(context: Arc<Context>, link: Link) {
+    let copier = Copier::new(&context, &link);
     // Apart, so that a stop at once never waits for a source that is gone.
-    tokio::join!(finish_stops(&context, &link), follow_source(&context, &link));
+    tokio::join!(
+        finish_stops(&context, &link, &copier),
+        follow_source(&context, &link, &copier),
+        copier.run()
+    );
 }
 
 /// Makes the topics writable whose partitions are all sealed.
-async fn finish_stops(context: &Context, link: &Link) {
+async fn finish_stops(context: &Context, link: &Link, copier: &Copier<'_>) {
     let mut shown = context.shown.subscribe();
     loop {
         let all = topics(context, &context.image(), link);
         let sealed: Vec<_> = all.into_iter().filter(Topic::is_sealed).collect();
-        // The logs of these topics are final, and no client has written yet. Whatever else must be copied from the
-        // source before a stop is finished, is copied here.
+        // The logs of these topics are final, and no client has written yet. A stop in order has had its last round.
+        let sudden = sealed.iter().filter(|topic| !topic.mirror.is_in_order);
+        copier.before_fail_over(&sudden.map(Topic::mirrored).collect::<Vec<_>>()).await;
         let reports = sealed.iter().map(|topic| topic.report("finish", None)).collect();
         leading::send(context, reports).await;
         let _ = timeout(PAUSES[1], shown.changed()).await;
@@ -90,7 +101,7 @@ async fn finish_stops(context: &Context, link: &Link) {
     }
 }
 
-async fn follow_source(context: &Context, link: &Link) {
+async fn follow_source(context: &Context, link: &Link, copier: &Copier<'_>) {
     let (mut shown, mut source) = (context.shown.subscribe(), None);
     let mut due_at = Instant::now();
     loop {
@@ -105,7 +116,7 @@ async fn follow_source(context: &Context, link: &Link) {
             due_at = Instant::now() + refresh_interval(link);
         }
         if let Some(cluster) = source.as_mut().filter(|_| !all.is_empty())
-            && let Err(why) = look(context, cluster, &all).await
+            && let Err(why) = look(context, cluster, copier, &all).await
         {
             tracing::info!(link = %link.name, %why, "the source of a mirror cannot be asked");
             source = None;
@@ -116,11 +127,30 @@ async fn follow_source(context: &Context, link: &Link) {
     }
 }
 
-async fn look(context: &Context, source: &mut Cluster, topics: &[Topic]) -> Result<(), String> {
+async fn look(
+    context: &Context,
+    source: &mut Cluster,
+    copier: &Copier<'_>,
+    topics: &[Topic],
+) -> Result<(), String> {
     let names: Vec<_> = topics.iter().map(|topic| topic.image.name.to_string()).collect();
     let metadata = source.metadata(Some(&names), false).await.map_err(|it| it.to_string())?;
-    let (mut reports, mut outcome) = (Vec::new(), Ok(()));
+    let (mut reports, mut level, mut outcome) = (Vec::new(), Vec::new(), Ok(()));
     for topic in topics {
+        match next_step(source, &metadata, topic).await {
+            Ok(Some(report)) if entry_of(&report, ACTION) == Some("seal") => level.push(topic),
+            Ok(report) => reports.extend(report),
+            Err(why) => outcome = Err(why),
+        }
+    }
+    leading::send(context, std::mem::take(&mut reports)).await;
+    // The last round comes before the seal, while the stop can still be called off or made at once.
+    let mirrored: Vec<_> = level.iter().map(|topic| topic.mirrored()).collect();
+    if !level.is_empty() && !copier.before_seal(&mirrored).await {
+        return Err("The offsets of its groups are not copied yet.".to_owned());
+    }
+    // The ends may have moved during the round.
+    for topic in level {
         match next_step(source, &metadata, topic).await {
             Ok(report) => reports.extend(report),
             Err(why) => outcome = Err(why),

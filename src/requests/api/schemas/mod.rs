@@ -254,6 +254,11 @@ impl Registry {
         has_listener || topic::Place::of(&self.0).is_some()
     }
 
+    /// A state with all that is committed now. None if that takes too long.
+    pub(crate) async fn state(&self) -> Option<State> {
+        self.0.schemas.latest().await.map(|loaded| loaded.state.clone())
+    }
+
     /// Answers a request with the rights of `caller`.
     pub async fn call(&self, caller: &Caller, request: Request) -> Answer {
         let call = Arc::new(Asked { caller: caller.clone(), request });

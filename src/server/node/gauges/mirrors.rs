@@ -16,6 +16,8 @@ const COLUMNS: &[Column] = &[
 ];
 const COUNTERS: &[Column] =
     &[("vltava_mirror_bytes_total", "Bytes that were copied from the source.")];
+const COPIER: &[Column] =
+    &[("vltava_mirror_copier_failures_total", "Rounds in which a part of the copier has failed.")];
 
 /// The series of the mirrored partitions that this broker leads; none without mirrors.
 pub(super) fn page(context: &Context) -> Page {
@@ -34,8 +36,14 @@ pub(super) fn page(context: &Context) -> Page {
             }
         }
     }
+    let (failures, mut copier) = (context.mirrors.copier_failures(), Table::of_counters(COPIER));
+    for (link, part, count) in &failures {
+        let labels = labels(&[("mirror", link), ("part", part)]);
+        copier.add_text(&[&labels], [Some(*count as f64)]);
+    }
+    let mut tables = if failures.is_empty() { Vec::new() } else { vec![copier] };
     if states.is_empty() {
-        return Page::default();
+        return Page { families: Vec::new(), tables };
     }
     let sample = |((link, state), count): ((String, &str), u32)| Sample {
         labels: vec![("mirror", link), ("state", state.to_owned())],
@@ -44,5 +52,6 @@ pub(super) fn page(context: &Context) -> Page {
     let (help, samples) =
         ("Mirrored partitions by state.", states.into_iter().map(sample).collect());
     let family = super::family("vltava_mirror_partitions", help, samples);
-    Page { families: vec![family], tables: vec![lags, bytes] }
+    tables.extend([lags, bytes]);
+    Page { families: vec![family], tables }
 }

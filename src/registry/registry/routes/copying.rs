@@ -1,0 +1,91 @@
+//! Versions from another registry, for the copier of a cluster mirror: which are missing, and the route that stores
+//! one with its id and its number. It works in every mode, so that a read-only registry can follow its source.
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+
+use super::registering::IMPORTED_ID_MAX;
+use super::{Call, Need};
+use crate::registry::content::Version;
+use crate::registry::fault::Fault;
+use crate::registry::records::{self, Key, version_value};
+use crate::registry::request::Request;
+use crate::registry::state::State;
+use crate::registry::{json, names};
+
+/// Whether `state` lacks the version. The error names the conflict that keeps it out.
+fn lacks(state: &State, version: &Version) -> Result<bool, String> {
+    let (id, number) = (version.id, version.number);
+    let is_rival = |other: &Arc<Version>| {
+        other.context() == version.context() && other.content != version.content
+    };
+    if state.with_id(id).iter().any(is_rival) {
+        return Err(format!("Conflict: the id {id} belongs to another schema here"));
+    }
+    match state.version(&version.subject, number, true).map(|known| known.id) {
+        Some(known) if known != id => {
+            Err(format!("Conflict: version {number} has the id {known} here, not {id}"))
+        }
+        known => Ok(known.is_none()),
+    }
+}
+
+impl State {
+    /// The subject of each version, with the request that stores it in `other` unless it is there, or with the reason
+    /// why it cannot be. Older ids come first, since newer schemas refer to them.
+    pub fn copies_for<'a>(
+        &'a self,
+        other: &'a Self,
+    ) -> impl Iterator<Item = (&'a str, Result<Option<Request>, String>)> {
+        let mut all: Vec<_> = self.all().collect();
+        all.sort_by_key(|version| version.id);
+        all.into_iter().map(move |version| (&*version.subject, self.copy_for(other, version)))
+    }
+
+    fn copy_for(&self, other: &Self, version: &Version) -> Result<Option<Request>, String> {
+        if !lacks(other, version)? {
+            return Ok(None);
+        }
+        for reference in &version.content.references {
+            let subject = reference.subject_from(&version.subject);
+            let ours = self.version(&subject, reference.version, true);
+            let both = ours.zip(other.version(&subject, reference.version, true));
+            if both.is_some_and(|(ours, theirs)| ours.content != theirs.content) {
+                return Err(format!("Conflict: it refers to '{subject}', which differs here"));
+            }
+        }
+        Ok(Some(Request::new("PUT", "/copies", version_value(version).to_string().into_bytes())))
+    }
+}
+
+/// Stores the version in the body, which is the value of a SCHEMA record. It needs the permissions of an import.
+pub(super) fn store(call: &mut Call<'_>) -> Result<Value, Fault> {
+    call.need(Need::Configure, "")?;
+    let (state, body) = (call.state, call.body()?);
+    let subject = names::within(names::DEFAULT, &json::text(&body, "subject")?.unwrap_or_default());
+    call.need(Need::Write, &subject)?;
+    names::check(&subject, true)?;
+    let (subject, number): (Arc<str>, _) = (subject.into(), records::required(&body, "version")?);
+    let version = records::read_version((&subject, number), &body, 0)?;
+    if number < 1 || !(0..=IMPORTED_ID_MAX).contains(&version.id) {
+        return Err(Fault::not_permitted("The id or the number of the version is out of range"));
+    }
+    for reference in &version.content.references {
+        let used = reference.subject_from(&subject);
+        call.need(Need::Read, &used)?;
+        if !version.is_deleted && state.version(&used, reference.version, true).is_none() {
+            return Err(Fault::invalid_schema(format!("its reference '{used}' is missing")));
+        }
+    }
+    if lacks(state, &version).map_err(|why| Fault::new(409, why))? {
+        let context = version.context();
+        if state.contexts().all(|known| known != context) {
+            let value = json!({"tenant": "default", "context": context});
+            call.write(&Key::Context(context.to_owned()), Some(value));
+        }
+        call.write(&Key::Schema(subject, number), Some(version_value(&version)));
+        call.registered += 1;
+    }
+    Ok(json!({"id": version.id}))
+}

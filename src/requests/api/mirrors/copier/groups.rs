@@ -1,0 +1,252 @@
+//! Copies the offsets of groups, as far as their records have arrived.
+//!
+//! The way back cuts a log and fills it with other records. Offsets from before then mean nothing behind the cut, so
+//! they are moved back to it first. The metadata keeps the place of the cut until that is done.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::coordinators::{self, Listed, Offsets, Wanted};
+use super::machine::{self, Arrived, Written};
+use super::{BATCH, Ended, Mirrored, Occasion, Round, at_home, at_source};
+use crate::api::context::Context;
+use crate::api::mirrors::leading;
+use crate::client::mirrors::link::Link;
+use crate::client::mirrors::state::{Phase, Stored};
+use crate::client::mirrors::{REPORT, resource_with};
+use crate::client::{Cluster, offsets};
+use crate::metadata::topics::TopicImage;
+use crate::metadata::{Image, mirrors};
+use crate::types::{Offset, TopicPartition};
+
+const READ_COMMITTED: i8 = 1;
+
+/// The partitions that have no records from before the start but those of the source.
+fn aligned(image: &Image, topic: &TopicImage) -> Vec<(TopicPartition, Stored)> {
+    let all = mirrors::all_stored(image, topic).into_iter().filter(|(_, it)| it.keep.is_none());
+    all.map(|(number, stored)| (TopicPartition::new(&*topic.name, number), stored)).collect()
+}
+
+/// Whether all logs of a way back are cut, and the groups have not followed yet.
+pub(super) fn awaits_rewind(image: &Image, topic: &TopicImage) -> bool {
+    mirrors::cut(image, topic.id, 0).is_some()
+        && aligned(image, topic).len() == topic.partitions.len()
+}
+
+/// Whether the topic is in the state in which the round has found it.
+fn is_current(context: &Context, (topic, mirror): &Mirrored) -> bool {
+    mirrors::mirror_of(&context.image(), topic.id).as_ref() == Some(mirror)
+}
+
+/// Removes the offsets of topics that have moved on: after a stop they belong to this cluster's consumers.
+fn keep_current(context: &Context, topics: &BTreeMap<&str, &Mirrored>, offsets: &mut Offsets) {
+    offsets.retain(|place, _| {
+        topics.get(place.topic.as_str()).is_some_and(|topic| is_current(context, topic))
+    });
+}
+
+fn by_name(topics: &[Mirrored]) -> BTreeMap<&str, &Mirrored> {
+    topics.iter().map(|one| (&*one.0.name, one)).collect()
+}
+
+/// The offsets behind which no group may be: those of cuts, and of stops at once.
+fn ceilings(image: &Image, topics: &[Mirrored]) -> BTreeMap<TopicPartition, Offset> {
+    let mut ceilings = BTreeMap::new();
+    for (topic, mirror) in topics {
+        let is_sealing = mirror.phase == Phase::Sealing;
+        if !is_sealing && !awaits_rewind(image, topic) {
+            continue;
+        }
+        for (place, stored) in aligned(image, topic) {
+            let stop = stored.stop.filter(|_| is_sealing).map(|stop| stop.at.offset);
+            let cut = mirrors::cut(image, topic.id, place.partition);
+            ceilings.extend(stop.into_iter().chain(cut).min().map(|offset| (place, offset)));
+        }
+    }
+    ceilings
+}
+
+/// Moves the offsets here back to their [`ceilings`].
+pub(super) async fn rewind(
+    context: &Context,
+    link: &Link,
+    here: &mut Cluster,
+    topics: &[Mirrored],
+) -> Ended {
+    let (image, filter, mut listed) = (context.image(), link.filter("groups"), Listed::new());
+    let (ceilings, known) = (ceilings(&image, topics), by_name(topics));
+    if !ceilings.is_empty() && !filter.is_empty() {
+        coordinators::list(here, &filter, &mut listed).await.map_err(at_home)?;
+    }
+    let names: BTreeSet<_> = ceilings.keys().map(|place| place.topic.clone()).collect();
+    let mut outcome = Ok(());
+    for (kind, groups) in listed {
+        let wanted = Wanted { kind, topics: &names, is_stable: false };
+        for some in Vec::from_iter(groups).chunks(BATCH) {
+            for (group, ours) in coordinators::read(here, some, wanted).await.map_err(at_home)? {
+                let mut changes = Offsets::new();
+                for (place, one) in ours.iter().flatten() {
+                    let back = ceilings.get(place).and_then(|end| machine::rewound(one, *end));
+                    changes.extend(back.map(|back| (place.clone(), back)));
+                }
+                keep_current(context, &known, &mut changes);
+                let done = match changes.is_empty() {
+                    true => ours.map(drop),
+                    false => coordinators::write(here, (kind, &group), &changes).await.map(drop),
+                };
+                outcome = outcome.and(done.map_err(|it| format!("'{group}': {}", at_home(it))));
+            }
+        }
+    }
+    outcome?;
+    let done = topics.iter().filter(|it| awaits_rewind(&image, &it.0) && is_current(context, it));
+    let reports = done.map(|(topic, mirror)| {
+        let generation = [("generation", Some(mirror.generation.to_string()))];
+        resource_with((REPORT, &topic.id.to_string()), "rewound", generation)
+    });
+    leading::send(context, reports.collect()).await;
+    Ok(())
+}
+
+/// The stable ends of the partitions. One whose leader does not answer is left out.
+async fn arrived(
+    round: &mut Round<'_>,
+    topics: &[Mirrored],
+) -> Result<BTreeMap<TopicPartition, Arrived>, String> {
+    let (image, mut all) = (round.context.image(), BTreeMap::new());
+    for some in topics.chunks(BATCH) {
+        let names: Vec<_> = some.iter().map(|(topic, _)| topic.name.to_string()).collect();
+        round.here.metadata(Some(&names), false).await.map_err(at_home)?;
+        // Offsets behind a cut would be taken for old ones.
+        let is_ready = |topic: &TopicImage| {
+            mirrors::cut(&image, topic.id, 0).is_none() || awaits_rewind(&image, topic)
+        };
+        let ready = some.iter().filter(|(topic, _)| is_ready(topic));
+        let stored: BTreeMap<_, _> = ready.flat_map(|(topic, _)| aligned(&image, topic)).collect();
+        let times = stored.keys().map(|place| (place.clone(), offsets::LATEST)).collect();
+        let ends = offsets::list_offsets(&mut round.here, &times, READ_COMMITTED).await;
+        let mut ends = ends.map_err(at_home)?;
+        for (place, stored) in stored {
+            let mut end = match ends.remove(&place) {
+                Some(Ok(end)) if end >= 0 => end,
+                Some(Err(error)) => {
+                    round.fail(&place.to_string(), at_home(error));
+                    continue;
+                }
+                _ => {
+                    round.fail(&place.to_string(), "Its leader names no end.");
+                    continue;
+                }
+            };
+            if let Some(stop) = &stored.stop {
+                if round.occasion == Occasion::StopInOrder && end < stop.at.offset {
+                    round.fail(&place.to_string(), "Its last records are not committed yet.");
+                }
+                // The markers of a stop have moved the stable end.
+                let firsts = stop.aborted.iter().map(|(_, first)| *first);
+                end = firsts.fold(end.min(stop.at.offset), Offset::min);
+            }
+            let known = image.topics.partition(&place.topic, place.partition);
+            let leader_epoch = known.map_or(0, |known| known.leader_epoch);
+            all.insert(place, Arrived { end, leader_epoch });
+        }
+    }
+    Ok(all)
+}
+
+/// The facts that all groups of a round share.
+struct Scope<'a> {
+    topics: BTreeMap<&'a str, &'a Mirrored>,
+    arrived: BTreeMap<TopicPartition, Arrived>,
+}
+
+pub(super) async fn copy(round: &mut Round<'_>, all: &[Mirrored], written: &mut Written) -> Ended {
+    if all.is_empty() {
+        return Ok(());
+    }
+    if round.occasion != Occasion::FailOver
+        && let Err(why) = rewind(round.context, round.link, &mut round.here, all).await
+    {
+        round.outcome.problem = Some(why);
+    }
+    let (topics, filter) = (round.confirmed(all).await?, round.link.filter("groups"));
+    let (is_stable, mut listed) = (round.occasion == Occasion::StopInOrder, Listed::new());
+    let mut outcome =
+        coordinators::list(&mut round.source, &filter, &mut listed).await.map_err(at_source);
+    if is_stable {
+        // A group whose coordinator moves may be in no list of the source. Earlier rounds have made it known here.
+        let mut known = Listed::new();
+        let here = coordinators::list(&mut round.here, &filter, &mut known).await;
+        outcome = outcome.and(here.map_err(at_home));
+        let kind = coordinators::Kind::Consumer;
+        listed.entry(kind).or_default().extend(known.remove(&kind).unwrap_or_default());
+    }
+    let scope = Scope { topics: by_name(&topics), arrived: arrived(round, &topics).await? };
+    let names: BTreeSet<_> = topics.iter().map(|(topic, _)| topic.name.to_string()).collect();
+    for (kind, groups) in listed {
+        for some in Vec::from_iter(groups).chunks(BATCH) {
+            let wanted = Wanted { kind, topics: &names, is_stable };
+            copy_some(round, &scope, (some, wanted), written).await?;
+        }
+    }
+    let is_settled = |one: &Mirrored| {
+        is_current(round.context, one)
+            && mirrors::cut(&round.context.image(), one.0.id, 0).is_none()
+    };
+    if is_stable && !all.iter().all(is_settled) {
+        return outcome.and(Err("A topic has changed during the last round.".to_owned()));
+    }
+    outcome
+}
+
+async fn copy_some(
+    round: &mut Round<'_>,
+    scope: &Scope<'_>,
+    (names, wanted): (&[String], Wanted<'_>),
+    written: &mut Written,
+) -> Ended {
+    let (found, mut theirs) =
+        (coordinators::read(&mut round.source, names, wanted).await, BTreeMap::new());
+    for (group, offsets) in found.map_err(at_source)? {
+        match offsets {
+            Ok(offsets) if offsets.is_empty() => {}
+            Ok(offsets) => drop(theirs.insert(group, offsets)),
+            Err(error) => round.fail(&group, at_source(error)),
+        }
+    }
+    let names: Vec<String> = theirs.keys().cloned().collect();
+    let ours = coordinators::read(&mut round.here, &names, wanted).await.map_err(at_home)?;
+    for (group, ours) in ours {
+        round.outcome.seen += 1;
+        let ours = match ours {
+            Ok(ours) => ours,
+            Err(error) => {
+                round.fail(&group, at_home(error));
+                continue;
+            }
+        };
+        let mut changes = Offsets::new();
+        for (place, one) in theirs.remove(&group).unwrap_or_default() {
+            let Some(arrived) = scope.arrived.get(&place) else { continue };
+            let ours = ours.get(&place).map(|it| it.offset);
+            let is_copy = written.get(&group, &place) == ours;
+            if let Some(next) = machine::offset_to_commit(&one, ours, is_copy, *arrived) {
+                changes.insert(place, next);
+            } else if ours == Some(one.offset) {
+                written.set(&group, &place, one.offset);
+            }
+        }
+        keep_current(round.context, &scope.topics, &mut changes);
+        if changes.is_empty() {
+            continue;
+        }
+        match coordinators::write(&mut round.here, (wanted.kind, &group), &changes).await {
+            Ok(true) => {
+                changes.iter().for_each(|(place, one)| written.set(&group, place, one.offset));
+                round.outcome.copied += 1;
+            }
+            Ok(false) => round.outcome.skipped += 1,
+            Err(error) => round.fail(&group, at_home(error)),
+        }
+    }
+    Ok(())
+}

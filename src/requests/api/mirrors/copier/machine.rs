@@ -1,0 +1,182 @@
+//! The comparisons of the copier: which offsets, settings, ACLs and quotas must change here. Pure.
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use crate::client::mirrors::link::Filter;
+use crate::client::offsets::Committed;
+use crate::metadata::acls::Acl;
+use crate::metadata::configs::ConfigMap;
+use crate::metadata::quotas::QuotaMap;
+use crate::types::{LeaderEpoch, NONE, Offset, TopicPartition};
+
+/// The settings that describe a topic's records. The others belong to a cluster: to its replicas, disks and keys.
+pub(super) const PORTABLE: [&str; 20] = [
+    "cleanup.policy",
+    "compression.gzip.level",
+    "compression.lz4.level",
+    "compression.type",
+    "compression.zstd.level",
+    "delete.retention.ms",
+    "index.interval.bytes",
+    "max.compaction.lag.ms",
+    "max.message.bytes",
+    "message.timestamp.after.max.ms",
+    "message.timestamp.before.max.ms",
+    "message.timestamp.type",
+    "min.cleanable.dirty.ratio",
+    "min.compaction.lag.ms",
+    "retention.bytes",
+    "retention.ms",
+    "segment.bytes",
+    "segment.index.bytes",
+    "segment.jitter.ms",
+    "segment.ms",
+];
+/// The resource types of topics, groups and transactional ids. Rights on a cluster are not for another one.
+const ACL_TYPES: [i8; 3] = [2, 3, 5];
+const WRITTEN_MAX: usize = 500_000;
+
+/// The part of a partition that has arrived for good.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Arrived {
+    /// Its last stable offset.
+    pub(super) end: Offset,
+    /// The partition's leader epoch here, which is above those of all mirrored records.
+    pub(super) leader_epoch: LeaderEpoch,
+}
+
+/// The offset that a group gets here, unless it keeps `ours`. `is_copy` says that `ours` came from the source: then it
+/// is no progress made here, and follows a reset.
+pub(super) fn offset_to_commit(
+    theirs: &Committed,
+    ours: Option<Offset>,
+    is_copy: bool,
+    arrived: Arrived,
+) -> Option<Committed> {
+    let offset = theirs.offset.min(arrived.end);
+    if ours.is_some_and(|ours| offset <= ours && !(is_copy && theirs.offset < ours)) {
+        return None;
+    }
+    // The epoch of another record would look like a truncation. With one above the leader's, a consumer would wait for
+    // newer metadata.
+    let is_valid = offset == theirs.offset && theirs.leader_epoch < arrived.leader_epoch;
+    let leader_epoch = if is_valid { theirs.leader_epoch } else { NONE };
+    Some(Committed { offset, leader_epoch, metadata: theirs.metadata.clone() })
+}
+
+/// The offset that replaces one behind `end`, where the log has other records than the group has read.
+pub(super) fn rewound(ours: &Committed, end: Offset) -> Option<Committed> {
+    (ours.offset > end).then(|| Committed { offset: end, leader_epoch: NONE, ..ours.clone() })
+}
+
+/// The offsets here that are known to be the source's, by a hash of group and partition.
+#[derive(Default)]
+pub(super) struct Written(BTreeMap<u64, Offset>);
+
+impl Written {
+    fn key(group: &str, place: &TopicPartition) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        (group, place).hash(&mut hasher);
+        hasher.finish()
+    }
+
+    pub(super) fn get(&self, group: &str, place: &TopicPartition) -> Option<Offset> {
+        self.0.get(&Self::key(group, place)).copied()
+    }
+
+    pub(super) fn set(&mut self, group: &str, place: &TopicPartition, offset: Offset) {
+        if self.0.len() >= WRITTEN_MAX {
+            // The next round notes those again that are equal on both sides.
+            self.0.clear();
+        }
+        self.0.insert(Self::key(group, place), offset);
+    }
+}
+
+/// The settings to set, or without a value to delete. In `theirs`, a setting at its default has no value.
+pub(super) fn setting_changes(
+    theirs: Vec<(String, Option<String>)>,
+    ours: Option<&ConfigMap>,
+    filter: &Filter,
+) -> Vec<(String, Option<String>)> {
+    let differs = |(key, value): &(String, Option<String>)| {
+        PORTABLE.contains(&key.as_str())
+            && ours.and_then(|ours| ours.get(key)) != value.as_ref()
+            && filter.matches(key)
+    };
+    theirs.into_iter().filter(differs).collect()
+}
+
+/// Whether an ACL of the source belongs here.
+pub(super) fn is_acl_wanted(acl: &Acl, filter: &Filter) -> bool {
+    ACL_TYPES.contains(&acl.resource_type) && filter.matches(&acl.resource_name)
+}
+
+/// The quotas of one entity that must be set.
+pub(super) fn quota_changes(mut theirs: QuotaMap, ours: Option<&QuotaMap>) -> QuotaMap {
+    let known = |key: &String| ours.and_then(|ours| ours.get(key)).map(|value| value.to_bits());
+    theirs.retain(|key, value| known(key) != Some(value.to_bits()));
+    theirs
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::mirrors::link::Link;
+
+    fn at(offset: Offset, leader_epoch: LeaderEpoch) -> Committed {
+        Committed { offset, leader_epoch, metadata: "m".to_owned() }
+    }
+
+    fn link(key: &str, value: &str) -> Link {
+        Link { name: "east".to_owned(), settings: [(key.to_owned(), value.to_owned())].into() }
+    }
+
+    #[test]
+    fn offsets_are_clamped_and_keep_progress_made_here() {
+        let arrived = Arrived { end: 10, leader_epoch: 5 };
+        let next = |theirs, ours, is_copy| offset_to_commit(&theirs, ours, is_copy, arrived);
+        assert_eq!(next(at(10, 4), None, false), Some(at(10, 4)));
+        assert_eq!(next(at(11, 4), Some(3), false), Some(at(10, NONE)));
+        assert_eq!(next(at(7, 5), None, false), Some(at(7, NONE)));
+        assert_eq!(next(at(7, 4), Some(7), true), None);
+        assert_eq!(next(at(7, 4), Some(8), false), None);
+        assert_eq!(next(at(7, 4), Some(8), true), Some(at(7, 4)));
+        assert_eq!(next(at(20, 4), Some(12), true), None);
+        assert_eq!(rewound(&at(11, 4), 10), Some(at(10, NONE)));
+        assert_eq!(rewound(&at(10, 4), 10), None);
+    }
+
+    #[test]
+    fn only_portable_settings_that_differ_change() {
+        let set = |key: &str, value: Option<&str>| (key.to_owned(), value.map(str::to_owned));
+        let ours = ["retention.ms", "retention.bytes", "segment.ms"];
+        let ours: ConfigMap = ours.map(|key| (key.to_owned(), "1".to_owned())).into();
+        let changed = [set("cleanup.policy", Some("compact")), set("retention.bytes", None)];
+        let kept = [
+            set("retention.ms", Some("1")),
+            set("segment.ms", Some("2")),
+            set("compression.type", None),
+            set("remote.storage.enable", Some("true")),
+        ];
+        let filter =
+            link("mirror.topic.properties.exclude", "segment.*").filter("topic.properties");
+        assert_eq!(setting_changes([&changed[..], &kept].concat(), Some(&ours), &filter), changed);
+    }
+
+    #[test]
+    fn acls_need_a_filter_and_quotas_are_only_set() {
+        let acl =
+            |resource_type| Acl { resource_type, resource_name: "a".into(), ..Acl::default() };
+        let all = link("mirror.acls.include", ".*").filter("acls");
+        assert!(is_acl_wanted(&acl(2), &all) && !is_acl_wanted(&acl(4), &all));
+        assert!(!is_acl_wanted(&acl(2), &Link::default().filter("acls")));
+        let quotas = |all: &[(&str, f64)]| -> QuotaMap {
+            all.iter().map(|(key, value)| ((*key).to_owned(), *value)).collect()
+        };
+        let ours = quotas(&[("a", 1.0), ("b", 1.0), ("own", 1.0)]);
+        let changes = quota_changes(quotas(&[("a", 1.0), ("b", 2.0)]), Some(&ours));
+        assert_eq!(changes, quotas(&[("b", 2.0)]));
+    }
+}

@@ -1,0 +1,275 @@
+//! The copier of a link: brings over all that is no record. It runs on the live broker with the lowest id.
+//!
+//! A round has independent parts: `groups` (by the requests of `coordinators`), `schemas`, `topics` and `access`.
+//! `machine` has their comparisons, and `owner` the identity with which they write.
+//!
+//! # What must stay true
+//!
+//! * All changes here are requests of the link's owner. So a link gives nobody a right.
+//! * A stop in order is sealed only after a round that has compared the offsets of all groups with the final logs.
+//! * No offset is written for a topic whose phase has changed since the round began.
+//! * No ACL, quota or schema is deleted, and no schema is replaced.
+
+mod access;
+mod coordinators;
+mod groups;
+mod machine;
+pub(super) mod owner;
+mod schemas;
+mod topics;
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::source::{self, Missing};
+use crate::api::context::Context;
+use crate::api::schemas::Registry;
+use crate::client::mirrors::copier::{Outcome, Part};
+use crate::client::mirrors::link::{Link, QUOTAS, SCHEMAS, SYNC_MS};
+use crate::client::mirrors::state::{Mirror, Phase};
+use crate::client::{ClientError, Cluster};
+use crate::metadata::mirrors;
+use crate::metadata::topics::TopicImage;
+
+/// The time limit of a part. The next round goes on with the rest.
+const PART_MAX: Duration = Duration::from_secs(120);
+/// How long a stop at once waits for the source, and for this cluster's coordinators.
+const FAIL_OVER_MAX: Duration = Duration::from_secs(5);
+/// The time between two looks at whether a round is due.
+const TICK: Duration = Duration::from_secs(1);
+/// The most groups, topics, ACLs or quotas in one request.
+const BATCH: usize = 100;
+const PROBLEM_CHARS_MAX: usize = 500;
+
+/// A topic of the link, as it was when a round began.
+pub(super) type Mirrored = (Arc<TopicImage>, Mirror);
+/// The last outcome and the number of failed rounds, by link and part.
+pub(super) type Outcomes = BTreeMap<(String, Part), (Outcome, u64)>;
+
+/// The occasion of a round.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Occasion {
+    Interval,
+    StopInOrder,
+    FailOver,
+}
+
+/// The two clusters of a round, and the counts of its current part.
+struct Round<'a> {
+    context: &'a Arc<Context>,
+    link: &'a Link,
+    occasion: Occasion,
+    source: Cluster,
+    here: Cluster,
+    outcome: Outcome,
+}
+
+/// The reason why a part ends early.
+type Ended = Result<(), String>;
+
+fn at_source(error: ClientError) -> String {
+    format!("At the source: {error}")
+}
+
+fn at_home(error: ClientError) -> String {
+    format!("In this cluster: {error}")
+}
+
+impl Round<'_> {
+    /// Notes the failure of one thing. The part goes on with the others.
+    fn fail(&mut self, name: &str, why: impl Display) {
+        self.outcome.problem.get_or_insert_with(|| format!("'{name}': {why}"));
+    }
+
+    /// Counts a change by the error of its response.
+    fn count(&mut self, name: &str, code: i16, message: Option<String>) {
+        match ClientError::check(code, message) {
+            Ok(()) => self.outcome.copied += 1,
+            Err(error) => self.fail(name, at_home(error)),
+        }
+    }
+
+    /// Those of `topics` that the source still has, and not others of the same names.
+    async fn confirmed(&mut self, topics: &[Mirrored]) -> Result<Vec<Mirrored>, String> {
+        let mut confirmed = Vec::new();
+        for some in topics.chunks(BATCH) {
+            let names: Vec<_> = some.iter().map(|(topic, _)| topic.name.to_string()).collect();
+            let metadata = self.source.metadata(Some(&names), false).await.map_err(at_source)?;
+            for (topic, mirror) in some {
+                match source::find(&metadata, &topic.name, mirror) {
+                    Ok(_) => confirmed.push((topic.clone(), mirror.clone())),
+                    Err(Missing::ForNow(why) | Missing::ForGood(why)) => {
+                        self.fail(&topic.name, why);
+                    }
+                }
+            }
+        }
+        Ok(confirmed)
+    }
+}
+
+fn is_on(link: &Link, part: Part) -> bool {
+    match part {
+        Part::Groups => !link.filter("groups").is_empty(),
+        Part::Schemas => link.is_on(SCHEMAS),
+        Part::Settings => true,
+        Part::Acls => !link.filter("acls").is_empty(),
+        Part::Quotas => link.is_on(QUOTAS),
+        Part::Topics => !link.filter("topics").is_empty(),
+    }
+}
+
+/// The entries of the response to `client::mirrors::copier_status`.
+pub(super) fn entries(context: &Context, link: &Link) -> Vec<(String, Option<String>)> {
+    let mut entries = vec![("owner".to_owned(), Some(owner::of(link).principal.as_str().into()))];
+    for part in Part::ALL.into_iter().filter(|part| is_on(link, *part)) {
+        if let Some((outcome, _)) = context.mirrors.copied.lock().get(&(link.name.clone(), part)) {
+            entries.push((part.name().to_owned(), Some(outcome.encode())));
+        }
+    }
+    entries
+}
+
+/// See the module. It lives until the link's settings change.
+pub(super) struct Copier<'a> {
+    context: &'a Arc<Context>,
+    link: &'a Link,
+    /// Its lock keeps two rounds from writing offsets at once.
+    written: Mutex<machine::Written>,
+    schemas: Mutex<schemas::Reading>,
+}
+
+impl<'a> Copier<'a> {
+    pub(super) fn new(context: &'a Arc<Context>, link: &'a Link) -> Self {
+        Self { context, link, written: Mutex::default(), schemas: Mutex::default() }
+    }
+
+    /// Makes a round at each interval, for ever.
+    pub(super) async fn run(&self) {
+        let interval = Duration::from_millis(self.link.number(SYNC_MS).unsigned_abs());
+        let mut last: Option<Instant> = None;
+        loop {
+            sleep(interval.min(TICK)).await;
+            let image = self.context.image();
+            if image.cluster.alive_brokers().next().is_none_or(|it| it.id != self.context.node_id) {
+                continue;
+            }
+            let is_live = |mirror: &Mirror| {
+                mirror.link == self.link.name
+                    && matches!(mirror.phase, Phase::Mirroring | Phase::Draining)
+            };
+            let live = mirrors::mirrors(&image).filter(|(_, mirror)| is_live(mirror));
+            let topics: Vec<_> = live.map(|(topic, mirror)| (topic.clone(), mirror)).collect();
+            let is_due = last.is_none_or(|last| last.elapsed() >= interval);
+            // Soon after the cut of a way back, before consumers have made new progress here.
+            let is_cut = topics.iter().any(|(topic, _)| groups::awaits_rewind(&image, topic));
+            drop(image);
+            if is_due {
+                self.round(Occasion::Interval, &topics).await;
+                last = Some(Instant::now());
+            } else if is_cut {
+                self.rewind(&topics).await;
+            }
+        }
+    }
+
+    /// The last round of drained topics. Returns whether their stop in order may go on.
+    pub(super) async fn before_seal(&self, topics: &[Mirrored]) -> bool {
+        self.round(Occasion::StopInOrder, topics).await
+    }
+
+    /// The last round of topics that are stopped at once. It ends soon, also without a source.
+    pub(super) async fn before_fail_over(&self, topics: &[Mirrored]) {
+        if !topics.is_empty() {
+            self.rewind(topics).await;
+            self.round(Occasion::FailOver, topics).await;
+        }
+    }
+
+    fn here(&self) -> Cluster {
+        let client_id = format!("mirror-copier-{}", self.link.name);
+        Registry::of(self.context.clone()).cluster(&owner::of(self.link), client_id)
+    }
+
+    /// Moves offsets back that lie behind a cut or a stop. It needs no source.
+    async fn rewind(&self, topics: &[Mirrored]) {
+        let mut here = self.here();
+        let work = Box::pin(groups::rewind(self.context, self.link, &mut here, topics));
+        if let Err(why) = until(Instant::now() + FAIL_OVER_MAX, work).await {
+            self.note(Part::Groups, Outcome { problem: Some(why), ..Outcome::default() });
+        }
+    }
+
+    /// Returns whether the offsets of all groups have arrived.
+    async fn round(&self, occasion: Occasion, topics: &[Mirrored]) -> bool {
+        let (context, link, began) = (self.context, self.link, Instant::now());
+        let is_wanted = |part: &Part| {
+            is_on(link, *part) && (occasion == Occasion::Interval || *part != Part::Topics)
+        };
+        let parts: Vec<_> = Part::ALL.into_iter().filter(is_wanted).collect();
+        let source = match source::settings(context, link).await {
+            Ok(settings) => source::cluster(link, settings),
+            Err(why) => {
+                for part in parts {
+                    self.note(part, Outcome { problem: Some(why.clone()), ..Outcome::default() });
+                }
+                return false;
+            }
+        };
+        let (here, outcome) = (self.here(), Outcome::default());
+        let mut round = Round { context, link, occasion, source, here, outcome };
+        for part in parts {
+            let end = match occasion {
+                Occasion::FailOver => began + FAIL_OVER_MAX,
+                _ => Instant::now() + PART_MAX,
+            };
+            let ended = until(end, Box::pin(self.copy(part, &mut round, topics))).await;
+            let mut outcome = std::mem::take(&mut round.outcome);
+            outcome.problem = ended.err().or(outcome.problem);
+            let holds_up = part == Part::Groups && outcome.problem.is_some();
+            self.note(part, outcome);
+            if holds_up && occasion == Occasion::StopInOrder {
+                return false;
+            }
+        }
+        true
+    }
+
+    async fn copy(&self, part: Part, round: &mut Round<'_>, topics: &[Mirrored]) -> Ended {
+        match part {
+            Part::Groups => groups::copy(round, topics, &mut *self.written.lock().await).await,
+            Part::Schemas => schemas::copy(round, &mut *self.schemas.lock().await).await,
+            Part::Settings => topics::copy_settings(round, topics).await,
+            Part::Acls => access::copy_acls(round).await,
+            Part::Quotas => access::copy_quotas(round).await,
+            Part::Topics => topics::start_new(round).await,
+        }
+    }
+
+    fn note(&self, part: Part, mut outcome: Outcome) {
+        let plain = |why: String| -> String {
+            let each = why.chars().take(PROBLEM_CHARS_MAX);
+            each.map(|one| if one.is_control() { ' ' } else { one }).collect()
+        };
+        outcome.problem = outcome.problem.map(plain);
+        outcome.at = self.context.clock.now();
+        let (links, name) = (mirrors::links(&self.context.image()), &self.link.name);
+        let mut all = self.context.mirrors.copied.lock();
+        all.retain(|(known, _), _| links.iter().any(|link| link.name == *known));
+        let (last, failures) = all.entry((name.clone(), part)).or_default();
+        if let Some(why) = outcome.problem.as_ref().filter(|_| last.problem != outcome.problem) {
+            tracing::warn!(link = %name, part = part.name(), %why, "the copier of a mirror fails");
+        }
+        *failures += u64::from(outcome.problem.is_some());
+        *last = outcome;
+    }
+}
+
+async fn until(end: Instant, work: impl Future<Output = Ended>) -> Ended {
+    timeout_at(end, work).await.unwrap_or_else(|_| Err("The time of the round is over.".to_owned()))
+}

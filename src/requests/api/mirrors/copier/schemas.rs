@@ -1,0 +1,104 @@
+//! Reads the topic of the source's schema registry, and has this cluster's registry store the versions that it lacks.
+
+use std::ops::ControlFlow;
+
+use super::{Ended, Round, at_source, owner};
+use crate::api::schemas::Registry;
+use crate::client::consumer::Chunk;
+use crate::client::mirrors::link::SCHEMAS_TOPIC;
+use crate::client::offsets::{EARLIEST, list_offsets};
+use crate::client::{ClientError, Cluster, requests};
+use crate::error::ErrorCode;
+use crate::registry::State;
+use crate::types::{Offset, TopicId, TopicPartition};
+use crate::wire::messages::fetch::FetchRequest;
+
+/// The most memory for the source's schemas, and for one unpacked batch of them.
+const STATE_BYTES_MAX: usize = 256 << 20;
+const BATCH_BYTES_MAX: usize = 64 << 20;
+/// The last version of Fetch that names topics.
+const FETCH_VERSION_MAX: i16 = 12;
+
+/// The source's registry, as far as its topic has been read. Each round reads only the new records.
+#[derive(Default)]
+pub(super) struct Reading {
+    topic: TopicId,
+    next: Offset,
+    state: State,
+    unreadable: u64,
+}
+
+impl Reading {
+    async fn catch_up(&mut self, source: &mut Cluster, name: &str) -> Result<(), ClientError> {
+        let metadata = source.metadata(Some(&[name.to_owned()]), false).await?;
+        for topic in &metadata.topics {
+            ClientError::check(topic.error_code, None)?;
+            if topic.topic_id != self.topic {
+                *self = Self { topic: topic.topic_id, ..Self::default() };
+            }
+        }
+        let absent = || ClientError::api(ErrorCode::LeaderNotAvailable.code(), None);
+        let leader = source.leader(name, 0).ok_or_else(absent)?;
+        let leader = source.node(leader).await?;
+        let version = leader.version_up_to::<FetchRequest>(FETCH_VERSION_MAX)?;
+        loop {
+            if self.state.bytes() > STATE_BYTES_MAX {
+                let why = format!("The schemas take more than {STATE_BYTES_MAX} bytes.");
+                return Err(ClientError::Protocol(why));
+            }
+            let response = leader.send(&requests::fetch(name, 0, self.next), version).await?;
+            ClientError::check(response.error_code, None)?;
+            let mut partitions = response.responses.into_iter().flat_map(|topic| topic.partitions);
+            let data = partitions.next().ok_or_else(absent)?;
+            if data.error_code == ErrorCode::OffsetOutOfRange.code() {
+                let times = [(TopicPartition::new(name, 0), EARLIEST)].into();
+                let start = list_offsets(source, &times, 0).await?.into_values().next();
+                let next = start.ok_or_else(absent)??;
+                *self = Self { topic: self.topic, next, ..Self::default() };
+            }
+            ClientError::check(data.error_code, None)?;
+            let (before, place) = (self.next, TopicPartition::new(name, 0));
+            let chunk = Chunk::new(place, before, data.records.unwrap_or_default());
+            chunk.records_within(BATCH_BYTES_MAX, |header, record| {
+                if let Some(key) = record.key.filter(|_| !header.is_control()) {
+                    let applied = self.state.apply(key, record.value, record.timestamp);
+                    self.unreadable += u64::from(applied.is_err());
+                }
+                ControlFlow::Continue(())
+            })?;
+            self.next = chunk.end()?;
+            if self.next >= data.high_watermark || self.next == before {
+                return Ok(());
+            }
+        }
+    }
+}
+
+pub(super) async fn copy(round: &mut Round<'_>, reading: &mut Reading) -> Ended {
+    let name = round.link.get(SCHEMAS_TOPIC).unwrap_or("_schemas").trim();
+    let caught_up = reading.catch_up(&mut round.source, name).await;
+    caught_up.map_err(|error| format!("'{name}': {}", at_source(error)))?;
+    let (registry, owner) = (Registry::of(round.context.clone()), owner::of(round.link));
+    let ours = registry.state().await.ok_or("This broker cannot read its own schemas.")?;
+    round.outcome.skipped = reading.unreadable;
+    for (subject, step) in reading.state.copies_for(&ours) {
+        round.outcome.seen += 1;
+        match step {
+            Ok(None) => {}
+            Ok(Some(request)) => {
+                let answer = registry.call(&owner, request).await;
+                let why = || format!("In this cluster: {}", String::from_utf8_lossy(&answer.body));
+                match answer.status {
+                    200 => round.outcome.copied += 1,
+                    500.. => return Err(why()),
+                    _ => round.fail(subject, why()),
+                }
+            }
+            Err(conflict) => {
+                round.outcome.skipped += 1;
+                round.fail(subject, conflict);
+            }
+        }
+    }
+    Ok(())
+}
