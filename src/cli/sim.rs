@@ -7,10 +7,10 @@ use tracing_subscriber::EnvFilter;
 
 use super::{complain, say};
 use crate::faults::PLANTED;
-use crate::sim::{Counts, Finding, Plan, run as simulate};
+use crate::sim::{Counts, Finding, Plan, run as simulate, run_mirrors};
 
 pub(super) const USAGE: &str = "\
-usage: vltava sim [--seed N] [--seeds N] [--steps N] [--jobs N] [--verbose] [--plans]
+usage: vltava sim [--seed N] [--seeds N] [--steps N] [--jobs N] [--verbose] [--mirrors] [--plans]
 
 Simulates whole clusters in memory: machines, networks and disks that fail, and clients that must not notice. A seed
 repeats a run. Prints what is wrong, and exits with 1 if there is anything. Also prints how often things have happened
@@ -20,6 +20,7 @@ in the runs without findings.
   --seeds N      the number of runs, with one seed after the other (default: 1)
   --steps N      the steps of each run until all faults end (default: 60)
   --jobs N       the runs at the same time (default: one for each core)
+  --mirrors      simulate two clusters that mirror a topic, stop the mirror and take the way back
   --plans        instead, measure plans of moves for 200 brokers and 50,000 partitions
   --verbose, -v  print each step; RUST_LOG=info shows the nodes' own log too
 ";
@@ -30,6 +31,7 @@ struct Options {
     steps: usize,
     jobs: usize,
     is_loud: bool,
+    has_mirrors: bool,
     planted: Option<&'static str>,
 }
 
@@ -80,7 +82,8 @@ fn work(options: &Options, next: &AtomicU64, findings: &AtomicUsize) -> Counts {
             is_loud: options.is_loud,
             planted: options.planted,
         };
-        match simulate(plan) {
+        let outcome = if options.has_mirrors { run_mirrors(plan) } else { simulate(plan) };
+        match outcome {
             Ok(more) => counts.add(&more),
             Err(finding) => {
                 findings.fetch_add(1, Ordering::Relaxed);
@@ -95,13 +98,18 @@ fn report(finding: &Finding, options: &Options) -> String {
     let steps = if options.is_loud { &[] } else { &finding.steps[..] };
     steps.iter().for_each(|step| text += &format!("  {step}\n"));
     finding.findings.iter().for_each(|one| text += &format!("  WRONG {one}\n"));
-    text + &format!("  repeat: vltava sim --seed {} --steps {}\n", finding.seed, options.steps)
+    let kind = if options.has_mirrors { " --mirrors" } else { "" };
+    text + &format!(
+        "  repeat: vltava sim{kind} --seed {} --steps {}\n",
+        finding.seed, options.steps
+    )
 }
 
 fn parse(arguments: &[String]) -> Result<Options, String> {
     let cores = thread::available_parallelism().map_or(1, usize::from);
     let (first, count, steps, jobs) = (0, 1, 60, cores);
-    let mut options = Options { first, count, steps, jobs, is_loud: false, planted: None };
+    let mut options =
+        Options { first, count, steps, jobs, is_loud: false, has_mirrors: false, planted: None };
     let mut rest = arguments.iter();
     while let Some(argument) = rest.next() {
         let (name, given) = match argument.split_once('=') {
@@ -121,6 +129,7 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
             "--steps" => options.steps = size(number()?),
             "--jobs" => options.jobs = size(number()?).clamp(1, 1_024),
             "--verbose" | "-v" => options.is_loud = true,
+            "--mirrors" => options.has_mirrors = true,
             "--plant" => {
                 let wanted = value()?;
                 let found = PLANTED.iter().copied().find(|known| *known == wanted);

@@ -10,9 +10,7 @@ use vltava_protocol::{clock, error, java, principal, types, wire};
 use vltava_quorum::{controller, raft};
 use vltava_registry::registry;
 use vltava_replicas::{coordinator, diskless, partition, remote_log, remote_read, replication};
-#[cfg(debug_assertions)]
-use vltava_runtime::faults;
-use vltava_runtime::{blocking, config, logging, metrics, supervision};
+use vltava_runtime::{blocking, config, faults, logging, metrics, supervision};
 use vltava_storage::log;
 #[cfg(test)]
 use vltava_testing as testing;

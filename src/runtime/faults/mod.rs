@@ -11,9 +11,9 @@ use std::cell::Cell;
 
 pub use points::{Held, hold, pass, plant};
 
-/// Every mistake that can be planted.
+/// Every mistake that can be planted. Those that begin with `mirror-` need a run with two clusters.
 #[cfg(any(debug_assertions, feature = "faults"))]
-pub const PLANTED: [&str; 20] = [
+pub const PLANTED: [&str; 25] = [
     "acknowledged-before-replicated",
     "no-deduplication-after-election",
     "high-watermark-ahead",
@@ -34,6 +34,11 @@ pub const PLANTED: [&str; 20] = [
     "copy-expired-early",
     "reference-without-object",
     "needed-object-swept",
+    "mirror-keeps-tail",
+    "mirror-remembers-producers",
+    "mirror-leaves-transactions",
+    "mirror-ends-not-compared",
+    "mirror-takes-writes",
 ];
 
 /// No mistake can be planted in a released binary.

@@ -31,6 +31,19 @@ pub(super) enum Event {
     StoreFault,
     Expiry,
     Reference,
+    MirrorStart,
+    WayBack,
+    Pause,
+    LinkCut,
+    RefusedWrite,
+    StopInOrder,
+    StopAtOnce,
+    SourceDeath,
+    FaultInChange,
+    MirroredWrite,
+    NamedLoss,
+    NamedAbort,
+    EqualLogs,
 }
 
 const TEXTS: [(Event, &str); 24] = [
@@ -60,6 +73,24 @@ const TEXTS: [(Event, &str); 24] = [
     (Event::Reference, "diskless topics: references in the logs at the end"),
 ];
 
+/// The lines of runs with two clusters.
+const MIRROR_TEXTS: [(Event, &str); 14] = [
+    (Event::PowerFailure, "power failures"),
+    (Event::MirrorStart, "mirrors started"),
+    (Event::WayBack, "of them on the way back"),
+    (Event::Pause, "pauses"),
+    (Event::LinkCut, "links cut"),
+    (Event::RefusedWrite, "writes refused by a mirrored topic"),
+    (Event::StopInOrder, "stops in order"),
+    (Event::StopAtOnce, "stops at once"),
+    (Event::SourceDeath, "deaths of the whole source"),
+    (Event::FaultInChange, "faults during a start or a stop"),
+    (Event::MirroredWrite, "records acknowledged"),
+    (Event::NamedLoss, "acknowledged records behind a stop"),
+    (Event::NamedAbort, "transactions aborted by a stop"),
+    (Event::EqualLogs, "partitions with equal bytes in both clusters at the end"),
+];
+
 /// The counts of one run, or of many. Displayed with one line for each kind of event.
 #[derive(Clone, Debug, Default)]
 pub struct Counts(BTreeMap<Event, u64>);
@@ -81,6 +112,7 @@ impl Counts {
 
 impl fmt::Display for Counts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        TEXTS.iter().try_for_each(|(event, text)| writeln!(f, "{:>9} {text}", self.of(*event)))
+        let texts = if self.of(Event::MirrorStart) > 0 { &MIRROR_TEXTS[..] } else { &TEXTS[..] };
+        texts.iter().try_for_each(|(event, text)| writeln!(f, "{:>9} {text}", self.of(*event)))
     }
 }

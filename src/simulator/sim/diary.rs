@@ -34,9 +34,9 @@ impl Pages {
     }
 }
 
-/// See the module. Clones are the same diary.
+/// See the module. Clones are the same diary. Each has a text with which its lines begin.
 #[derive(Clone, Default)]
-pub(super) struct Diary(Arc<Mutex<Pages>>);
+pub(super) struct Diary(Arc<Mutex<Pages>>, &'static str);
 
 thread_local! {
     /// The diary of the run in this thread. A panic is a finding there.
@@ -46,7 +46,12 @@ thread_local! {
 impl Diary {
     /// A diary that prints each note at once if it `is_loud`.
     pub(super) fn new(is_loud: bool) -> Self {
-        Self(Arc::new(Mutex::new(Pages { is_loud, ..Pages::default() })))
+        Self(Arc::new(Mutex::new(Pages { is_loud, ..Pages::default() })), "")
+    }
+
+    /// The same diary for one of several clusters, whose lines begin with `prefix`.
+    pub(super) fn with_prefix(&self, prefix: &'static str) -> Self {
+        Self(self.0.clone(), prefix)
     }
 
     /// Begins to count the time, and takes the panics of this thread as findings.
@@ -69,7 +74,7 @@ impl Diary {
     /// Notes a step.
     pub(super) fn note(&self, text: impl Display) {
         let mut pages = self.0.lock();
-        let line = pages.dated(&text);
+        let line = pages.dated(&format!("{}{text}", self.1));
         if pages.is_loud {
             eprintln!("{line}");
         }
@@ -81,7 +86,7 @@ impl Diary {
     /// Notes a violated invariant.
     pub(super) fn find(&self, text: impl Display) {
         let mut pages = self.0.lock();
-        let line = pages.dated(&text);
+        let line = pages.dated(&format!("{}{text}", self.1));
         if pages.findings.len() < FINDINGS_MAX && !pages.findings.contains(&line) {
             if pages.is_loud {
                 eprintln!("{line}  <-- FINDING");

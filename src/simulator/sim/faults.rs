@@ -13,7 +13,7 @@ use std::time::Duration;
 use super::clients::CLIENTS;
 use super::counts::Event;
 use super::course::Step;
-use super::home::{Home, METADATA, Voters, ip_of};
+use super::home::{Home, METADATA, Voters};
 use super::world::World;
 use crate::log::files::memory::Call;
 use crate::metadata::topics::PartitionRegistration;
@@ -250,12 +250,13 @@ impl World {
     fn cut(&mut self) {
         let node = self.random.below(self.homes.len());
         let (id, here) = (self.homes[node].id, self.homes[node].ip);
-        let mut others: Vec<_> = (1..=3).filter(|other| *other != id).map(ip_of).collect();
+        let mut others: Vec<_> =
+            (1..=3).filter(|other| *other != id).map(|id| self.site.ip_of(id)).collect();
         if self.random.below(2) == 0 {
             others.truncate(1);
         }
         if self.random.below(3) == 0 {
-            others.push(CLIENTS);
+            others.push(self.site.ip_of(CLIENTS));
         }
         let way = self.random.below(3);
         let names = ["all it sends", "all it receives", "everything"];
@@ -272,7 +273,7 @@ impl World {
     }
 
     fn slow_down(&mut self) {
-        let hosts = [ip_of(1), ip_of(2), ip_of(3), CLIENTS];
+        let hosts = [1, 2, 3, CLIENTS].map(|id| self.site.ip_of(id));
         let (from, to) = (*self.random.one(&hosts), *self.random.one(&hosts));
         let delay_max_ms = [20, 200, 1_500][self.random.below(3)];
         self.diary.note(format!("{from} to {to} takes up to {delay_max_ms} ms"));

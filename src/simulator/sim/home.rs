@@ -52,6 +52,8 @@ pub(super) enum Voters {
 #[derive(Clone, Debug)]
 pub(super) struct Site {
     cluster_id: String,
+    /// The third byte of its addresses.
+    pub(super) subnet: u8,
     pub(super) voters: Voters,
     /// The voters in the log at the beginning.
     initial_voters: Option<Vec<InitialVoter>>,
@@ -77,17 +79,18 @@ impl fmt::Display for Site {
 
 impl Site {
     /// A cluster that is not formatted yet.
-    pub(super) fn new(random: &mut Random, features: Features) -> Self {
+    pub(super) fn new(random: &mut Random, features: Features, subnet: u8) -> Self {
         let voters = [Voters::Fixed, Voters::Removed, Voters::Replaced][random.below(3)];
         let initial_voters = (1..=NODES).map(|id| InitialVoter {
             id,
             directory_id: Uuid::random(),
-            host: ip_of(id).to_string(),
+            host: ip_in(subnet, id).to_string(),
             port: 9093,
         });
         let is_durable = random.below(3) == 0;
         Self {
             cluster_id: Uuid::random().to_string(),
+            subnet,
             voters,
             initial_voters: (voters != Voters::Fixed).then(|| initial_voters.collect()),
             // Without them, and without syncs, a node that has lost records may lead by right.
@@ -98,15 +101,24 @@ impl Site {
         }
     }
 
+    /// The address of node `id`.
+    pub(super) fn ip_of(&self, id: NodeId) -> IpAddr {
+        ip_in(self.subnet, id)
+    }
+
+    /// The value of `bootstrap.servers`.
+    pub(super) fn bootstrap(&self) -> String {
+        (1..=NODES).map(|id| format!("{}:9092", self.ip_of(id))).collect::<Vec<_>>().join(",")
+    }
+
     /// The log directories of each node.
     pub(super) fn disks(&self) -> &'static [&'static str] {
         if self.features.directories { &DISKS } else { &DISKS[..1] }
     }
 }
 
-/// The address of node `id`.
-pub(super) fn ip_of(id: NodeId) -> IpAddr {
-    Ipv4Addr::new(10, 0, 0, id.unsigned_abs() as u8).into()
+fn ip_in(subnet: u8, id: NodeId) -> IpAddr {
+    Ipv4Addr::new(10, 0, subnet, id.unsigned_abs() as u8).into()
 }
 
 /// See the module.
@@ -135,7 +147,7 @@ impl Home {
         let files = MemoryFiles::new();
         let home = Self {
             id,
-            ip: ip_of(id),
+            ip: site.ip_of(id),
             clock: Clock::simulated(BEGINNING, gain),
             site: site.clone(),
             config,
@@ -313,12 +325,12 @@ impl Home {
 }
 
 fn config(id: NodeId, site: &Site) -> Config {
-    let ip = ip_of(id);
+    let ip = site.ip_of(id);
     let listeners = format!("PLAINTEXT://{ip}:9092,CONTROLLER://{ip}:9093");
     let is_dynamic = site.voters != Voters::Fixed;
     let controller = |id| match is_dynamic {
-        true => format!("{}:9093", ip_of(id)),
-        false => format!("{id}@{}:9093", ip_of(id)),
+        true => format!("{}:9093", site.ip_of(id)),
+        false => format!("{id}@{}:9093", site.ip_of(id)),
     };
     let controllers = (1..=NODES).map(controller).collect::<Vec<_>>().join(",");
     let quorum = match is_dynamic {

@@ -30,6 +30,8 @@
 //!   request. After all faults every closed segment is copied.
 //! * No process gives itself up while its disks work.
 //!
+//! [`run_mirrors`] is a second kind of run, with two such clusters: see `regions`.
+//!
 //! # How far a seed repeats a run
 //!
 //! Time, randomness and the order of tasks follow from the seed. The order of the standard library's hash maps does
@@ -78,6 +80,9 @@ mod ledger;
 // Invariants of the metadata.
 mod metadata;
 
+// Runs with two clusters that mirror a topic.
+mod regions;
+
 // Invariants of the replicas.
 mod replicas;
 
@@ -97,4 +102,4 @@ mod world;
 mod tests;
 
 pub use counts::Counts;
-pub use run::{Finding, Plan, run};
+pub use run::{Finding, Plan, run, run_mirrors};

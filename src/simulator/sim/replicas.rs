@@ -33,6 +33,8 @@ pub(super) struct Replicas {
     newest: Offset,
     /// Whether all faults are over, and all replicas whole.
     is_over: bool,
+    /// The topic whose committed records may be cut now.
+    ignored: Option<Uuid>,
 }
 
 impl Replicas {
@@ -46,7 +48,15 @@ impl Replicas {
             leaders: BTreeMap::new(),
             newest: -1,
             is_over: false,
+            ignored: None,
         }
+    }
+
+    /// Forgets the records of a topic that a mirror is about to cut, and compares none until the next call.
+    pub(super) fn ignore(&mut self, topic: Option<Uuid>) {
+        self.ignored = topic;
+        self.committed.retain(|id, _| Some(id.topic_id) != topic);
+        self.compared.retain(|(_, id), _| Some(id.topic_id) != topic);
     }
 
     /// Compares all logs once more, from their beginnings, after the end of all faults: what was there before may have
@@ -102,6 +112,9 @@ impl Replicas {
         view: &PartitionView,
         high_watermark: Offset,
     ) {
+        if self.ignored == Some(id.topic_id) {
+            return;
+        }
         let name = view.topic_partition();
         // Compaction writes a batch anew when it removes some of its records.
         let is_compacted =

@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::counts::Counts;
 use super::course::Course;
 use super::diary::Diary;
+use super::regions::Regions;
 use super::world::World;
 use crate::{faults, random};
 
@@ -45,14 +46,30 @@ pub fn run(plan: Plan) -> Result<Counts, Finding> {
     follow(plan, Course::draw(plan.seed, plan.steps))
 }
 
-/// The same with a given course.
+/// The same for a run with two clusters that mirror a topic.
+///
+/// # Errors
+/// The findings.
+pub fn run_mirrors(plan: Plan) -> Result<Counts, Finding> {
+    watch(plan, async move |diary: Diary| {
+        Regions::new(plan.seed, plan.steps, diary).live().await;
+    })
+}
+
+/// A run of one cluster with a given course.
 pub(super) fn follow(plan: Plan, course: Course) -> Result<Counts, Finding> {
+    let Course { features, steps } = course;
+    watch(plan, async move |diary: Diary| World::new(plan.seed, features, diary).live(steps).await)
+}
+
+/// Runs `life` in a thread of its own, and waits for its end.
+fn watch(plan: Plan, life: impl AsyncFnOnce(Diary) + Send + 'static) -> Result<Counts, Finding> {
     let diary = Diary::new(plan.is_loud);
     let (told, end) = channel();
     let simulated = {
         let diary = diary.clone();
         move || {
-            simulate(plan, course, diary);
+            simulate(plan, life, diary);
             // The receiver is gone after a timeout.
             let _ = told.send(());
         }
@@ -82,7 +99,7 @@ pub(super) fn follow(plan: Plan, course: Course) -> Result<Counts, Finding> {
     }
 }
 
-fn simulate(plan: Plan, course: Course, diary: Diary) {
+fn simulate(plan: Plan, life: impl AsyncFnOnce(Diary), diary: Diary) {
     random::seed_thread(plan.seed);
     faults::plant_here(plan.planted);
     let runtime = || {
@@ -93,6 +110,6 @@ fn simulate(plan: Plan, course: Course, diary: Diary) {
     };
     actix_rt::System::with_tokio_rt(runtime).block_on(async move {
         diary.begin();
-        World::new(plan.seed, course.features, diary).live(course.steps).await;
+        life(diary).await;
     });
 }

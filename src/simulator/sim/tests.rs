@@ -9,7 +9,7 @@ use super::diary::Diary;
 use super::known::Known;
 use super::ledger::{Entry, Ledger};
 use super::run::follow;
-use super::{Finding, Plan, run};
+use super::{Finding, Plan, run, run_mirrors};
 use crate::faults::PLANTED;
 use crate::types::{Offset, TopicPartition};
 
@@ -183,10 +183,23 @@ fn clusters_survive_their_faults() {
 }
 
 #[test]
+fn mirrors_survive_their_faults() {
+    let first = number("SEED").unwrap_or(0);
+    for seed in (first..).take(number("SEEDS").unwrap_or(2) as usize) {
+        let counts = run_mirrors(Plan { seed, steps: 24, is_loud: false, planted: None });
+        let counts = counts.unwrap_or_else(|finding| panic!("{}", text(&finding)));
+        for event in [Event::WayBack, Event::MirroredWrite, Event::RefusedWrite, Event::EqualLogs] {
+            assert!(counts.of(event) > 0, "no {event:?} with seed {seed}:\n{counts}");
+        }
+    }
+}
+
+#[test]
 #[ignore = "takes minutes: each mistake needs up to a thousand runs"]
 fn planted_mistakes_are_found() {
     for planted in PLANTED {
         let plan = |seed| Plan { seed, steps: 60, is_loud: false, planted: Some(planted) };
+        let run = if planted.starts_with("mirror-") { run_mirrors } else { run };
         let found = (0..1_000).find_map(|seed| run(plan(seed)).err());
         let found = found.unwrap_or_else(|| panic!("{planted} is not found"));
         println!("{planted}: seed {}: {}", found.seed, found.findings[0]);

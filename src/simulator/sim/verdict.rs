@@ -86,7 +86,7 @@ impl World {
 
     /// The committed records of a partition. A new leader may not know yet that its last records are committed, so
     /// those that clients know of are waited for.
-    async fn read(
+    pub(super) async fn read(
         &self,
         client: &mut Client,
         place: &TopicPartition,

@@ -35,7 +35,7 @@ pub(super) struct World {
     pub(super) wounded: Option<usize>,
     /// The node with a damaged segment, which nobody may have noticed yet.
     pub(super) rotten: Option<usize>,
-    replicas: Replicas,
+    pub(super) replicas: Replicas,
     pub(super) bucket: Bucket,
     pub(super) metadata: Metadata,
 }
@@ -44,8 +44,13 @@ impl World {
     /// New machines, which are switched off.
     pub(super) fn new(seed: u64, features: Features, diary: Diary) -> Self {
         let mut random = Random::new(seed);
-        let site = Site::new(&mut random, features);
+        let site = Site::new(&mut random, features, 0);
         let network = Network::new(random.next_u64());
+        Self::at(site, network, random, diary)
+    }
+
+    /// The same in a network that may have other clusters.
+    pub(super) fn at(site: Site, network: Network, mut random: Random, diary: Diary) -> Self {
         let bucket = Bucket::new(diary.clone());
         let mut home =
             |id| Home::new(id, &site, random.below(20_000) as i64 - 10_000, &bucket.store);

@@ -214,7 +214,7 @@ impl PartitionActor {
                 append.refuse(code);
                 continue;
             }
-            if is_mirrored {
+            if is_mirrored && !crate::faults::is_planted("mirror-takes-writes") {
                 append.turn_away(log.log_end_offset(), log.log_start_offset());
                 continue;
             }

@@ -326,7 +326,7 @@ fn try_start(
         return Err(refused(None, ErrorCode::InvalidTopicException));
     }
     replica.check_leader(NONE).map_err(|code| refused(Some(&replica), code))?;
-    if replica.settings().is_mirrored {
+    if replica.settings().is_mirrored && !crate::faults::is_planted("mirror-takes-writes") {
         let (_, rejected) = refused(None, ErrorCode::PolicyViolation);
         let message = crate::partition::append::MIRRORED.to_owned();
         return Err((None, Rejected { message, ..rejected }));

@@ -17,6 +17,9 @@ fn end_of(epochs: &Epochs, end: Offset, epoch: LeaderEpoch) -> Offset {
 /// The offset at which a log is cut so that it has only the part `keep` of another one. Both limits count: this log
 /// may have gone on in the same epoch, or in later ones, whose numbers the other cluster may have used too.
 pub(super) fn cut_point(epochs: &Epochs, end: Offset, keep: Point) -> Offset {
+    if crate::faults::is_planted("mirror-keeps-tail") {
+        return end_of(epochs, end, keep.epoch);
+    }
     end_of(epochs, end, keep.epoch).min(keep.offset)
 }
 
@@ -42,6 +45,12 @@ pub(super) fn shared(stored: &Stored) -> Point {
 /// drops the last batches. So after a marker of epoch 0 and of no coordinator, nothing is a duplicate and nobody is
 /// fenced. Every replica and every recovery comes to that state, and so does a broker of Kafka.
 pub(super) fn forgetting(entry: &ProducerEntry) -> Vec<i16> {
+    if entry.txn_first_offset.is_none() && crate::faults::is_planted("mirror-remembers-producers")
+        || entry.txn_first_offset.is_some()
+            && crate::faults::is_planted("mirror-leaves-transactions")
+    {
+        return Vec::new();
+    }
     if entry.txn_first_offset.is_some() || (entry.epoch == 0 && !entry.batches().is_empty()) {
         vec![entry.epoch.saturating_add(1).max(1), 0]
     } else if entry.epoch != 0 || entry.coordinator_epoch != NONE {

@@ -150,6 +150,10 @@ async fn next_step(
     let ends = offsets::list_offsets(source, &times, 0).await.map_err(|it| it.to_string())?;
     let ends: Result<Vec<_>, _> = ends.into_values().collect();
     let ends = ends.map_err(|error| error.to_string())?;
+    let ends = match crate::faults::is_planted("mirror-ends-not-compared") {
+        true => stops.iter().map(|stop| stop.at.offset).collect(),
+        false => ends,
+    };
     if !ends.iter().copied().eq(stops.iter().map(|stop| stop.at.offset)) {
         return Ok(Some(topic.report("reopen", None)));
     }

@@ -35,9 +35,11 @@ mod transactions;
 // A member of the share group.
 pub(super) mod worker;
 
+// The producers of a mirrored topic.
+pub(super) mod writers;
+
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -46,7 +48,7 @@ use tokio::task::JoinHandle;
 use super::course::Features;
 use super::deliveries::Deliveries;
 use super::diary::Diary;
-use super::home::{BEGINNING, Site, ip_of};
+use super::home::{BEGINNING, Site};
 use super::known::Known;
 use super::ledger::Ledger;
 use crate::client::cluster::CoordinatorKind;
@@ -70,8 +72,8 @@ const PATIENCE_MS: u64 = 3_000;
 /// that this arrives late, perhaps after others.
 const HASTE_MS: u64 = 300;
 
-/// The host of the clients.
-pub(super) const CLIENTS: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 100));
+/// The clients' host has the address that a node with this id would have.
+pub(super) const CLIENTS: NodeId = 100;
 
 /// The values that all clients of a run share. Clones are the same.
 #[derive(Clone)]
@@ -101,7 +103,7 @@ impl Shared {
             known: Rc::new(RefCell::new(Known::new(diary.clone()))),
             ledger: Rc::new(RefCell::new(Ledger::new(diary.clone()))),
             deliveries: Rc::new(RefCell::new(Deliveries::new(diary.clone()))),
-            host: network.host(CLIENTS),
+            host: network.host(site.ip_of(CLIENTS)),
             site: Rc::new(site.clone()),
             kept: Rc::default(),
             is_over: Rc::default(),
@@ -122,7 +124,8 @@ impl Shared {
 
     /// A connection of its own to one node, which waits so many milliseconds for a response.
     async fn connect(&self, node: NodeId, patience_ms: u64) -> Result<Connection, ClientError> {
-        Connection::open(&format!("{}:9092", ip_of(node)), self.settings(patience_ms)).await
+        Connection::open(&format!("{}:9092", self.site.ip_of(node)), self.settings(patience_ms))
+            .await
     }
 }
 
@@ -138,14 +141,13 @@ pub(super) struct Client {
 impl Client {
     pub(super) fn new(name: &'static str, seed: u64, shared: &Shared) -> Self {
         shared.progress.borrow_mut().insert(name, 0);
-        let bootstrap: Vec<_> = (1..=3).map(|id| format!("{}:9092", ip_of(id))).collect();
         let mut random = Random::new(seed);
         let timeout_ms = if random.below(3) == 0 { HASTE_MS } else { PATIENCE_MS };
         let settings = Settings { client_id: name.to_owned(), ..shared.settings(timeout_ms) };
         let patience = Duration::from_millis(PATIENCE_MS);
         Self {
             name,
-            cluster: Cluster::new(&bootstrap.join(","), settings, patience),
+            cluster: Cluster::new(&shared.site.bootstrap(), settings, patience),
             clock: Clock::simulated(BEGINNING, 0),
             random,
             shared: shared.clone(),

@@ -1,0 +1,222 @@
+//! The looks into both clusters: the mirror's state in the metadata, and the logs of all replicas.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::steps::{LINK, operator};
+use super::{PARTITIONS, Regions, TOPIC};
+use crate::client::mirrors::state::{Phase, Stop, Stored};
+use crate::log::view::PartitionView;
+use crate::metadata::{Image, mirrors};
+use crate::sim::counts::Event;
+use crate::sim::home::NODES;
+use crate::sim::world::World;
+use crate::types::{NodeId, Offset, PartitionId, TopicId, TopicIdPartition, TopicPartition};
+use crate::wire::records::split;
+
+/// The most bytes that are read at once.
+const READ_BYTES: usize = 1 << 20;
+
+/// The open logs of a partition, each with its node.
+fn views(world: &World, partition: PartitionId) -> Vec<(NodeId, Arc<PartitionView>)> {
+    let (place, mut found) = (TopicPartition::new(TOPIC, partition), Vec::new());
+    for home in &world.homes {
+        let Some(node) = &home.node else { continue };
+        for replica in node.replicas().all().iter().filter(|replica| replica.name == place) {
+            found.extend(replica.open_view().map(|view| (home.id, view)));
+        }
+    }
+    found
+}
+
+/// Whether these clusters are whole, and all their replicas of a partition have the same end, and know it as committed.
+pub(super) fn are_level(worlds: &[&World]) -> bool {
+    let is_level = |partition: PartitionId| {
+        let all: Vec<_> = worlds.iter().flat_map(|world| views(world, partition)).collect();
+        let end = all.iter().map(|(_, view)| view.log_end_offset()).max();
+        all.len() == worlds.len() * NODES as usize
+            && all.iter().all(|(_, view)| Some(view.high_watermark()) == end)
+    };
+    worlds.iter().all(|world| world.is_whole()) && (0..PARTITIONS).all(is_level)
+}
+
+/// The batches of a log below `end`, or those before the first that cannot be read.
+fn bytes_of(view: &PartitionView, end: Offset) -> Vec<u8> {
+    let (mut all, mut from) = (Vec::new(), 0);
+    while from < end {
+        let read = view.read(from, READ_BYTES, true, view.high_watermark());
+        let Some(bytes) = read.ok().and_then(|data| data.to_vec().ok()) else { break };
+        let before = from;
+        for batch in split(&bytes).map_while(Result::ok) {
+            if batch.header().base_offset < end {
+                all.extend_from_slice(batch.bytes());
+            }
+            from = batch.header().next_offset();
+        }
+        if from == before {
+            break;
+        }
+    }
+    all
+}
+
+/// The producer and the first offset of each transaction that has no marker in `batches`, the oldest first.
+fn open_transactions(batches: &[u8]) -> Vec<(i64, Offset)> {
+    let mut open = BTreeMap::new();
+    for batch in split(batches).map_while(Result::ok) {
+        let header = batch.header();
+        if header.is_control() {
+            open.remove(&header.producer_id);
+        } else if header.is_transactional() {
+            open.entry(header.producer_id).or_insert(header.base_offset);
+        }
+    }
+    let mut open: Vec<_> = open.into_iter().collect();
+    open.sort_unstable_by_key(|(_, first)| *first);
+    open
+}
+
+impl Regions {
+    /// Checks the invariants of each cluster, and those between them.
+    pub(super) fn look(&mut self) -> Option<()> {
+        for world in [&mut self.source, &mut self.destination] {
+            world.look();
+            let nodes = world.homes.iter().filter_map(|home| home.node.as_ref());
+            let newest = &mut self.images[usize::from(world.site.subnet)];
+            let images = nodes.map(|node| node.image()).chain(newest.take());
+            *newest = images.max_by_key(|image| image.provenance.offset);
+        }
+        for (partition, stored) in self.stored().into_iter().enumerate() {
+            if let Some(why) = stored.failure {
+                self.destination.diary.find(format!("{TOPIC}-{partition} has failed: {why}"));
+            }
+        }
+        for (partition, end) in (0..).zip(&self.common_ends) {
+            self.check_prefix(partition, *end);
+        }
+        (!self.diary.has_findings()).then_some(())
+    }
+
+    /// Compares the batches below `end` that both clusters were seen to commit.
+    fn check_prefix(&self, partition: PartitionId, end: Offset) {
+        let [theirs, ours] = [&self.source, &self.destination].map(|world| {
+            let id = self.topic_id(world).map(|topic_id| TopicIdPartition { topic_id, partition });
+            id.map(|id| world.replicas.committed(&id, 0..end)).unwrap_or_default()
+        });
+        if let Some((theirs, ours)) = theirs.iter().zip(&ours).find(|(one, other)| one != other) {
+            self.destination.diary.find(format!(
+                "{TOPIC}-{partition} has the batch {ours:?}, and the other cluster has {theirs:?}"
+            ));
+        }
+    }
+
+    fn image(&self, world: &World) -> Option<&Image> {
+        self.images[usize::from(world.site.subnet)].as_deref()
+    }
+
+    pub(super) fn topic_id(&self, world: &World) -> Option<TopicId> {
+        self.image(world)?.topics.id(TOPIC)
+    }
+
+    /// The phase of the destination's mirror.
+    pub(super) fn phase(&self) -> Option<Phase> {
+        let (image, id) = (self.image(&self.destination)?, self.topic_id(&self.destination)?);
+        mirrors::mirror_of(image, id).map(|mirror| mirror.phase)
+    }
+
+    /// The states of its partitions; none without the topic.
+    pub(super) fn stored(&self) -> Vec<Stored> {
+        let both = self.image(&self.destination).zip(self.topic_id(&self.destination));
+        let Some((image, id)) = both else { return Vec::new() };
+        (0..PARTITIONS).map(|partition| mirrors::stored(image, id, partition)).collect()
+    }
+
+    pub(super) fn is_whole(&self) -> bool {
+        self.source.is_whole() && self.destination.is_whole()
+    }
+
+    pub(super) fn is_set_up(&self) -> bool {
+        let has_link =
+            |world: &World| self.image(world).is_some_and(|it| mirrors::link(it, LINK).is_some());
+        has_link(&self.source)
+            && has_link(&self.destination)
+            && self.topic_id(&self.source).is_some()
+    }
+
+    /// Whether the mirror runs, and its replicas have cut all records of their own.
+    pub(super) fn is_aligned(&self) -> bool {
+        self.phase() == Some(Phase::Mirroring) && self.stored().iter().all(|it| it.keep.is_none())
+    }
+
+    /// Whether all replicas of both clusters have the same end, and the source has no open transaction.
+    pub(super) fn is_level(&self) -> bool {
+        let mut all = (0..PARTITIONS).flat_map(|partition| views(&self.source, partition));
+        are_level(&[&self.source, &self.destination])
+            && all.all(|(_, it)| !it.is_leader() || it.last_stable_offset() == it.high_watermark())
+    }
+
+    /// Notes how far each replica has come.
+    pub(super) fn note_ends(&self) {
+        for world in [&self.source, &self.destination] {
+            for (node, view) in (0..PARTITIONS).flat_map(|partition| views(world, partition)) {
+                let ends =
+                    [view.last_stable_offset(), view.high_watermark(), view.log_end_offset()];
+                world.diary.note(format!(
+                    "node {node}, {}: stable, committed and written up to {ends:?}, leadership {:?}",
+                    view.topic_partition(),
+                    view.leadership()
+                ));
+            }
+        }
+    }
+
+    /// A stop must name the transactions that were open at its place, and end them. The destination is level.
+    pub(super) fn check_transactions(&self, partition: PartitionId, stop: &Stop) {
+        let diary = &self.destination.diary;
+        for (node, view) in views(&self.destination, partition) {
+            let (name, end) = (view.topic_partition(), view.high_watermark());
+            if end < stop.at.offset {
+                diary.find(format!("node {node} ends at {end} in {name}, before {stop:?}"));
+            }
+            let open = open_transactions(&bytes_of(&view, stop.at.offset));
+            if open != stop.aborted || open.len() != stop.aborted_count {
+                diary.find(format!("{name} had the open transactions {open:?} at {stop:?}"));
+            }
+            if let Some((id, first)) = open_transactions(&bytes_of(&view, end)).first() {
+                diary.find(format!("the transaction of producer {id} at {name}@{first} hangs"));
+            }
+        }
+    }
+
+    /// All replicas of both clusters must have the same bytes. They are level.
+    pub(super) fn compare_bytes(&self) {
+        for partition in 0..PARTITIONS {
+            let mut first: Option<Vec<u8>> = None;
+            for world in [&self.source, &self.destination] {
+                for (node, view) in views(world, partition) {
+                    let bytes = bytes_of(&view, view.high_watermark());
+                    let known = first.get_or_insert_with(|| bytes.clone());
+                    if *known != bytes {
+                        let at = known.iter().zip(&bytes).take_while(|(a, b)| a == b).count();
+                        world.diary.find(format!(
+                            "node {node} differs from the source in {TOPIC}-{partition}, at byte {at}"
+                        ));
+                    }
+                }
+            }
+            self.diary.count(Event::EqualLogs, usize::from(first.is_some_and(|it| !it.is_empty())));
+        }
+    }
+
+    /// Reads the committed records of a level cluster as a consumer does, and compares them with the book.
+    pub(super) async fn read_back(&self, world: &World) -> Option<()> {
+        let mut client = operator(world);
+        for partition in 0..PARTITIONS {
+            let found = world.read(&mut client, &TopicPartition::new(TOPIC, partition)).await?;
+            if let Some(difference) = self.book.borrow().difference(partition, &found) {
+                world.diary.find(difference);
+            }
+        }
+        (!self.diary.has_findings()).then_some(())
+    }
+}
