@@ -8,7 +8,7 @@ use vltava_network::client;
 use vltava_protocol::random;
 use vltava_protocol::{clock, error, java, re2, types, wire};
 use vltava_replicas::{coordinator, partition, remote_read};
-use vltava_runtime::{config, faults, metrics, supervision};
+use vltava_runtime::{config, faults, metrics, supervision, together};
 use vltava_storage::log;
 #[cfg(test)]
 use vltava_testing as testing;

@@ -6,19 +6,19 @@ use vltava_objects::archive;
 #[cfg(test)]
 use vltava_protocol::random;
 use vltava_protocol::{clock, error, java, types, wire};
-use vltava_runtime::{blocking, config, faults, metrics, supervision};
+use vltava_runtime::{blocking, config, faults, metrics, supervision, together};
 use vltava_storage::log;
 #[cfg(test)]
 use vltava_testing as testing;
+
+// Diskless topics: collects batches into shared objects, and resolves the references to them.
+pub mod diskless;
 
 // The copies of segments in remote storage, as the remote log metadata lists them.
 pub mod remote_log;
 
 // The replicas of this node: one actor writes each, and a manager creates and removes them.
 pub mod partition;
-
-// Diskless topics: collects batches into shared objects, and resolves the references to them.
-pub mod diskless;
 
 // Reads records from their copies in remote storage.
 pub mod remote_read;

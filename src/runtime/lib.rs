@@ -7,6 +7,9 @@ use vltava_testing as testing;
 // Work that waits for disks, on threads of its own.
 pub mod blocking;
 
+// Runs several futures of one request at the same time.
+pub mod together;
+
 // Log levels under the names of Kafka's loggers.
 pub mod logging;
 

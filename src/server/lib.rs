@@ -13,6 +13,8 @@ use vltava_replicas::{coordinator, partition, remote_log, remote_read, replicati
 use vltava_requests::{api, audit, broker, net, telemetry};
 #[cfg(test)]
 use vltava_runtime::faults;
+#[cfg(test)]
+use vltava_runtime::together;
 use vltava_runtime::{blocking, config, host_name, metrics, supervision};
 use vltava_storage::{encryption, log};
 #[cfg(test)]

@@ -147,9 +147,9 @@ impl<T: BatchItem> Drop for Service<T> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::together::together;
     use super::*;
     use crate::client::testing;
+    use crate::together::together;
     use crate::wire::api_key::ApiKey;
     use crate::wire::messages::write_txn_markers::{
         WritableTxnMarker, WritableTxnMarkerResult, WriteTxnMarkersRequest, WriteTxnMarkersResponse,

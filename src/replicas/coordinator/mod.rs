@@ -40,5 +40,4 @@ mod pruning;
 pub mod shards;
 pub mod testing;
 mod timers;
-pub mod together;
 pub mod transactional;

@@ -11,7 +11,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::gaps::Gaps;
@@ -19,18 +18,31 @@ use super::{Diskless, count};
 use crate::error::ErrorCode;
 use crate::faults;
 use crate::log::reference::{ObjectId, Reference};
-use crate::partition::append::{Append, Appended};
-use crate::partition::replica::Replica;
+use crate::types::{LeaderEpoch, TopicIdPartition};
 use crate::wire::records::BatchHeader;
 
 /// The memory of a waiting batch besides its records, roughly.
 const BATCH_COST: usize = 512;
 
+/// Tells whether a log has neither written nor refused a reference yet.
+pub(crate) type IsLanding = Box<dyn FnMut() -> bool + Send>;
+
+/// A batch whose producer waits for an answer, and the way to its log.
+pub(crate) trait PendingBatch: Send {
+    /// Its partition, with the present leader epoch.
+    fn partition(&self) -> (TopicIdPartition, LeaderEpoch);
+    /// The bytes for the log: first the batch, then its reference.
+    fn records(&mut self) -> &mut Bytes;
+    /// Tells the producer to try again.
+    fn refuse(self: Box<Self>);
+    /// Hands the bytes to the log; none if it does not take them.
+    fn append(self: Box<Self>) -> Option<IsLanding>;
+}
+
 /// A batch on its way.
 struct Waiting {
-    replica: Arc<Replica>,
     header: BatchHeader,
-    append: Append,
+    batch: Box<dyn PendingBatch>,
 }
 
 /// The batches of one object.
@@ -52,7 +64,7 @@ pub(super) struct Collected {
     /// The number of the next object to hand its batches over.
     next_out: u64,
     /// For each reference that its log has neither written nor refused yet, the number of its object.
-    landing: Vec<(u64, oneshot::Receiver<Appended>)>,
+    landing: Vec<(u64, IsLanding)>,
     /// The memory of all batches that are not handed over.
     cost: usize,
     gaps: Gaps,
@@ -71,8 +83,7 @@ impl Collected {
     }
 
     fn forget_landed(&mut self) {
-        self.landing
-            .retain_mut(|(_, written)| matches!(written.try_recv(), Err(TryRecvError::Empty)));
+        self.landing.retain_mut(|(_, is_landing)| is_landing());
     }
 
     /// Takes the end of an upload, and hands over the batches of all objects whose turn has come.
@@ -88,50 +99,43 @@ impl Collected {
         }
     }
 
-    fn hand_over(&mut self, Waiting { replica, header, mut append }: Waiting, is_stored: bool) {
-        let (led, now) = ((replica.id, replica.leader_epoch()), Instant::now());
+    fn hand_over(&mut self, Waiting { header, batch }: Waiting, is_stored: bool) {
+        let (led, now) = (batch.partition(), Instant::now());
         if !is_stored || !self.gaps.admit(led, &header, now) {
             self.gaps.lose(led, &header, now);
-            // An error means that the caller is gone.
-            drop(append.reply.send(Err(ErrorCode::KafkaStorageError.into())));
-            return;
+            return batch.refuse();
         }
-        let (written, landed) = oneshot::channel();
-        append.written = Some(written);
-        match replica.append(append) {
-            Ok(()) => self.landing.push((self.next_out, landed)),
-            // The closed channel makes the producer try again.
-            Err(_) => self.gaps.lose(led, &header, now),
+        match batch.append() {
+            Some(is_landing) => self.landing.push((self.next_out, is_landing)),
+            None => self.gaps.lose(led, &header, now),
         }
     }
 }
 
 impl Diskless {
-    /// Appends one checked batch with this header, by way of a shared object. The answer comes through the channel in
-    /// `append`: `KAFKA_STORAGE_ERROR` if the upload fails.
+    /// Puts a batch with this header into the open object. Its log gets the reference after the upload.
     ///
     /// # Errors
     /// `REQUEST_TIMED_OUT` while the buffer is full, after which clients try again; `POLICY_VIOLATION` if the records
     /// would be in the bucket in clear.
-    pub fn collect(
+    pub(crate) fn collect(
         self: &Arc<Self>,
-        replica: &Arc<Replica>,
         header: BatchHeader,
-        append: Append,
+        mut batch: Box<dyn PendingBatch>,
     ) -> Result<(), ErrorCode> {
-        if replica.settings().log.encryption_key.is_some() || self.storage.is_encrypted() {
+        if self.storage.is_encrypted() {
             return Err(ErrorCode::PolicyViolation);
         }
-        let cost = append.records.len() + BATCH_COST;
+        let cost = batch.records().len() + BATCH_COST;
         let mut state = self.collected.lock();
         if state.cost > 0 && state.cost + cost > self.limits.buffer_bytes {
-            state.gaps.lose((replica.id, replica.leader_epoch()), &header, Instant::now());
+            state.gaps.lose(batch.partition(), &header, Instant::now());
             count(&self.counts.refused, 1);
             return Err(ErrorCode::RequestTimedOut);
         }
         state.cost += cost;
         state.open.cost += cost;
-        state.open.batches.push(Waiting { replica: replica.clone(), header, append });
+        state.open.batches.push(Waiting { header, batch });
         if state.open.cost >= self.limits.object_bytes {
             let (number, load) = state.close();
             drop(state);
@@ -196,20 +200,21 @@ impl Diskless {
 ///
 /// Sizes fit 32 bits: an object has less than `diskless.object.bytes` and one batch.
 fn pack(object: ObjectId, batches: &mut [Waiting]) -> Bytes {
-    batches.sort_by_key(|waiting| waiting.replica.id);
-    let object_size: usize = batches.iter().map(|waiting| waiting.append.records.len()).sum();
+    batches.sort_by_key(|waiting| waiting.batch.partition().0);
+    let object_size: usize = batches.iter_mut().map(|waiting| waiting.batch.records().len()).sum();
     let mut bytes = Vec::with_capacity(object_size);
-    for Waiting { header, append, .. } in batches {
-        let real = BatchHeader::parse(&append.records).ok().flatten().unwrap_or(*header);
+    for Waiting { header, batch } in batches {
+        let records = batch.records();
+        let real = BatchHeader::parse(records).ok().flatten().unwrap_or(*header);
         let reference = Reference {
             object,
             object_size: object_size as u32,
             position: bytes.len() as u32,
-            size: append.records.len() as u32,
+            size: records.len() as u32,
             crc: real.crc,
         };
-        bytes.extend_from_slice(&append.records);
-        append.records = reference.to_batch(&real);
+        bytes.extend_from_slice(records);
+        *records = reference.to_batch(&real);
     }
     bytes.into()
 }

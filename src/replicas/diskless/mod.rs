@@ -29,6 +29,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+pub(crate) use collector::{IsLanding, PendingBatch};
 pub use resolving::Resolved;
 
 pub use crate::archive::Error as StoreError;

@@ -14,13 +14,13 @@ use super::cache::Looked;
 use super::{Diskless, count};
 use crate::archive::{self, Feed};
 use crate::blocking::spawn_blocking;
-use crate::coordinator::together::together;
 use crate::error::{ApiError, Error, ErrorCode};
 use crate::log::copy::first_since_in;
 use crate::log::lookup::TimedOffset;
 use crate::log::original::References;
 use crate::log::reference::{ObjectId, Reference};
 use crate::log::view::PartitionView;
+use crate::together::together;
 use crate::types::{Millis, Offset};
 use crate::wire::records::{Batch, split};
 

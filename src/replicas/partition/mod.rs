@@ -52,6 +52,9 @@ pub mod table;
 // The actor that owns and writes the log.
 mod actor;
 pub mod append;
+mod collecting;
+#[cfg(test)]
+mod collecting_tests;
 
 // The replica among the others of its partition.
 pub mod damage;

@@ -8,8 +8,8 @@ use tokio::time::timeout;
 use super::context::{Call, ListenerKind};
 use crate::client::identity;
 use crate::config::{DISKLESS_ENABLE, is_true};
-use crate::coordinator::together::together;
 use crate::error::ErrorCode;
+use crate::together::together;
 use crate::wire::messages::create_topics::{
     CreatableTopic, CreatableTopicResult, CreateTopicsRequest,
 };

@@ -9,8 +9,8 @@
 
 use super::context::{Call, Context};
 use super::handlers::write_txn_markers;
-use crate::coordinator::together::together;
 use crate::error::ErrorCode;
+use crate::together::together;
 use crate::transaction::request::{TransactionReply, TransactionRequest};
 use crate::types::{NodeId, TRANSACTION_TOPIC};
 use crate::wire::messages::write_txn_markers::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};

@@ -12,10 +12,10 @@ use crate::client::testing;
 use crate::clock::Clock;
 use crate::coordinator::peers::Peers;
 use crate::coordinator::shards::Shards;
-use crate::coordinator::together::together;
 use crate::error::ErrorCode;
 use crate::metadata::Image;
 use crate::metadata::topics::{PartitionRegistration, TopicImage};
+use crate::together::together;
 use crate::types::{SHARE_TOPIC, Uuid};
 use crate::wire::api_key::ApiKey;
 use crate::wire::messages::write_share_group_state::{

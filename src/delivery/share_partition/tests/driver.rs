@@ -195,7 +195,7 @@ fn acknowledgements_that_come_together_are_stored_together() {
         let each = (0..10).map(async |offset| {
             partition.acknowledge("amy", &[acknowledgement(offset, offset, 1)]).await
         });
-        let results = crate::coordinator::together::together(each).await;
+        let results = crate::together::together(each).await;
         assert_eq!(results, vec![Ok(()); 10]);
         assert_eq!(partition.next_fetch_offset(), Some(10));
         elect(&replica, 1, 1);

@@ -17,8 +17,8 @@ use tokio::time::timeout;
 use crate::api::context::Call;
 use crate::api::permissions;
 use crate::api::transactions::{ask, fenced_before};
-use crate::coordinator::together::together;
 use crate::error::ErrorCode;
+use crate::together::together;
 use crate::transaction::request::{TransactionReply, TransactionRequest};
 use crate::types::{PartitionId, TopicPartition, is_internal_topic};
 use crate::wire::messages::add_partitions_to_txn::{

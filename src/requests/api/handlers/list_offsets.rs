@@ -25,7 +25,6 @@ use tokio::time::Instant;
 use crate::api::context::Call;
 use crate::api::schemas::topic::CLIENT_PREFIX;
 use crate::api::{deadline, isolation, permissions};
-use crate::coordinator::together::together;
 use crate::error::ErrorCode;
 use crate::log::lookup::{SearchError, TimedOffset};
 use crate::log::view::PartitionView;
@@ -33,6 +32,7 @@ use crate::partition::replica::Replica;
 use crate::partition::table::PartitionTable;
 use crate::remote_read::readers::Readers;
 use crate::remote_read::{Remote, first_since};
+use crate::together::together;
 use crate::types::{Offset, TopicIdPartition, Uuid};
 use crate::wire::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,

@@ -355,9 +355,11 @@ fn try_start(
     }
     let sent = match replica.is_diskless().then(|| call.context.partitions.diskless()) {
         None => replica.append(append),
-        Some(Some(diskless)) => diskless.collect(&replica, checked.header, append).inspect(|()| {
-            call.session.collected.fetch_add(bytes, Ordering::Relaxed);
-        }),
+        Some(Some(diskless)) => {
+            replica.append_by_reference(diskless, checked.header, append).inspect(|()| {
+                call.session.collected.fetch_add(bytes, Ordering::Relaxed);
+            })
+        }
         Some(None) => Err(ErrorCode::KafkaStorageError),
     };
     sent.map_err(|code| refused(Some(&replica), code))?;

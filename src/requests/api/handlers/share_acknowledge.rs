@@ -14,9 +14,9 @@ use crate::api::permissions;
 use crate::api::share_access::{self, Topics};
 use crate::api::share_end;
 use crate::api::share_session::Member;
-use crate::coordinator::together::together;
 use crate::error::ErrorCode;
 use crate::share_partition::partition::AcknowledgementBatch;
+use crate::together::together;
 use crate::types::TopicIdPartition;
 use crate::wire::messages::share_acknowledge::{
     AcknowledgeTopic, LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareAcknowledgeRequest,

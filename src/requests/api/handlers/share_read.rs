@@ -24,11 +24,11 @@ use crate::api::deadline;
 use crate::api::fetch_session::{TopicRef, Wanted};
 use crate::api::share_access::Topics;
 use crate::api::share_session::{Member, Outcome};
-use crate::coordinator::together::together;
 use crate::error::ErrorCode;
 use crate::log::view::RecordsSlice;
 use crate::log::waiters::Watch;
 use crate::share_partition::partition::{AcquireOrder, SharePartition};
+use crate::together::together;
 use crate::types::{NONE, Offset, TopicIdPartition};
 use crate::wire::messages::share_fetch::AcquiredRecords;
 

@@ -354,8 +354,8 @@ mod tests {
 
     #[test]
     fn the_tables_are_sorted_and_whole() {
-        // Nine of a topic's keys and six of a group's are our own.
-        for (table, count) in [(BROKER, 379), (TOPIC, 47), (GROUP, 33), (CLIENT_METRICS, 3)] {
+        // Ten of a topic's keys and six of a group's are our own.
+        for (table, count) in [(BROKER, 379), (TOPIC, 48), (GROUP, 33), (CLIENT_METRICS, 3)] {
             assert_eq!(table.len(), count);
             assert!(table.is_sorted_by_key(|key| key.name));
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::dead_letters::{GROUP, begin};
 use super::harness::Node;
 use super::requests::{CREATE, PRODUCE, batch, create, produce, produced};
-use crate::coordinator::together::together;
+use crate::together::together;
 use crate::types::{Offset, TopicIdPartition};
 use crate::wire::messages::share_fetch::{
     FetchPartition, FetchTopic, ShareFetchRequest, ShareFetchResponse,
