@@ -38,6 +38,8 @@ the server
   roll                             restart the nodes of a cluster one after the other, as long as all goes well
   takeover                         replace the nodes of a running Kafka cluster one after the other, or give them back
   takeover check FILE              say what keeps this program from taking the place of a Kafka node
+  cluster-mirrors …                copy topics of another cluster with the same offsets, switch over, and go back
+  link check                       say what would go wrong in a fail-over to this cluster
   why QUESTION                     say why a group, a partition or a permission is as it is, and what to do
   schemas …                        list, compare, check, register, export and import the schemas of a registry
   storage …                        format and inspect log directories

@@ -19,6 +19,7 @@ pub const HELP: &[(&str, &[&str])] = &[
             include_str!("usage/cluster-unregister-controller.txt"),
         ],
     ),
+    ("cluster-mirrors", &[include_str!("usage/cluster-mirrors.txt")]),
     ("configs", &[include_str!("usage/configs.txt")]),
     ("console-consumer", &[include_str!("usage/console-consumer.txt")]),
     ("console-producer", &[include_str!("usage/console-producer.txt")]),
@@ -45,6 +46,7 @@ pub const HELP: &[(&str, &[&str])] = &[
     ),
     ("get-offsets", &[include_str!("usage/get-offsets.txt")]),
     ("leader-election", &[include_str!("usage/leader-election.txt")]),
+    ("link", &[include_str!("usage/link.txt")]),
     ("log-dirs", &[include_str!("usage/log-dirs.txt")]),
     (
         "metadata-quorum",

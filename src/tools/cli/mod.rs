@@ -64,6 +64,8 @@ pub static TOOLS: &[Command] = &[
     ("rebalance", own::rebalance::run),
     ("roll", own::roll::run),
     ("takeover", own::takeover::run),
+    ("cluster-mirrors", own::mirrors::run),
+    ("link", own::link::run),
     ("why", own::why::run),
     ("schemas", own::schemas::run),
     ("avro-console-producer", |args| kafka::console_producer::run_with(Format::Avro, args)),

@@ -78,9 +78,15 @@ async fn report(cluster: &mut Cluster, json: bool, clears: bool) -> i32 {
         Ok(seen) => {
             // Home, and clear to the end of the screen.
             let start = if clears { "\x1b[H\x1b[J" } else { "" };
+            let (mut value, mut text) = (seen.json(), seen.text());
+            let mirrors = mirror_troubles(cluster, &seen).await;
+            text.extend(mirrors.iter().map(|line| format!("mirror        {line}\n")));
+            if !mirrors.is_empty() {
+                value["mirrors"] = mirrors.into();
+            }
             say(&match json {
-                true => format!("{}\n", seen.json()),
-                false => format!("{start}{}", seen.text()),
+                true => format!("{value}\n"),
+                false => format!("{start}{text}"),
             });
             seen.level() as i32
         }
@@ -89,6 +95,16 @@ async fn report(cluster: &mut Cluster, json: bool, clears: bool) -> i32 {
             UNKNOWN
         }
     }
+}
+
+/// The mirrored topics that have failed or lag. They leave the exit code alone: the cause is often the other cluster.
+async fn mirror_troubles(cluster: &mut Cluster, seen: &Seen) -> Vec<String> {
+    // The question would wait behind the one that no active controller answers.
+    if seen.quorum.is_none() {
+        return Vec::new();
+    }
+    let asked = tokio::time::timeout(CATCH_UP_MAX, super::mirrors::troubles(cluster));
+    asked.await.unwrap_or_default()
 }
 
 /// Asks for everything that the report needs, and makes sure that each node works now.

@@ -85,6 +85,15 @@ fn connect(parsed: &Parsed) -> Result<Catalog<Registry>, Failure> {
     registry::catalog(&properties).map_err(|thrown| Failure::misread(thrown.message))
 }
 
+/// All versions in the registry that `properties` name. Deleted ones count: old records still have their ids.
+pub(super) async fn every_version(
+    parsed: &Parsed,
+    properties: &tool::Properties,
+) -> Result<Vec<Value>, Failure> {
+    let run = Run { catalog: registry::catalog(properties)?, parsed };
+    Ok(run.all("/schemas?subjectPrefix=%3A%2A%3A&deleted=true").await?)
+}
+
 /// A text of other users without the characters that steer a terminal.
 fn harmless(text: &str) -> String {
     text.replace(|letter: char| letter.is_control() && !matches!(letter, '\n' | '\t'), "\u{fffd}")

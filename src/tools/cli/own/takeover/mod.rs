@@ -7,7 +7,7 @@
 //! interrupted at any moment, and go on or back from there. It stops no node while another one is unwell, unless the
 //! operator forces the way back.
 
-mod check;
+pub(super) mod check;
 mod commands;
 mod plan;
 mod replacing;

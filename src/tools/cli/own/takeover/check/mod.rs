@@ -15,7 +15,7 @@
 mod command_line;
 mod judge;
 mod look;
-mod report;
+pub(in crate::cli::own) mod report;
 mod settings;
 #[cfg(test)]
 mod tests;

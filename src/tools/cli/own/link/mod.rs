@@ -1,0 +1,70 @@
+//! `vltava link check`: what would go wrong if clients switched to the destination of a cluster mirror.
+//!
+//! `look` asks one cluster, and changes nothing. `judge` compares the two, and is pure.
+
+mod judge;
+mod look;
+#[cfg(test)]
+mod tests;
+
+use super::command::{self, FAILED, Failure};
+use super::takeover::check::report::{Level, Report};
+use super::{mirrors, schemas};
+use crate::cli::argparse::{Parsed, Program};
+use crate::cli::clients::registry;
+use crate::cli::say;
+use crate::client::mirrors::link::BOOTSTRAP;
+use crate::client::{self, Cluster};
+use look::{Asked, Schemas};
+
+const TOOL: Program =
+    Program { name: "vltava link", help: include_str!("../../usage/link.txt"), commands: &[] };
+
+/// Runs the command and returns the exit code.
+pub(in crate::cli) fn run(args: &[String]) -> i32 {
+    command::run(&TOOL, args, check)
+}
+
+async fn check(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
+    if parsed.arguments != ["check"] {
+        return Err(Failure::misread("its only command is check: see --help"));
+    }
+    if parsed.has("registry") != parsed.has("source-registry") {
+        return Err(Failure::misread("--registry and --source-registry go together"));
+    }
+    let link = mirrors::link(cluster, parsed.value("mirror").unwrap_or_default()).await?;
+    let mut source = look::side(&mut mirrors::source(parsed, &link)?).await.map_err(|error| {
+        let failure = Failure::from(error);
+        Failure { why: format!("the source cannot be asked: {}", failure.why), ..failure }
+    })?;
+    source.schemas = schemas_of(parsed, "source-registry", "source-config").await?;
+    let mut destination = look::side(cluster).await?;
+    destination.schemas = schemas_of(parsed, "registry", "command-config").await?;
+    let mut topics = client::mirrors::describe(cluster, None).await?;
+    topics.retain(|one| one.mirror.link == link.name);
+    let from = link.get(BOOTSTRAP).unwrap_or_default();
+    let report = Report {
+        subject: format!("a fail-over of cluster mirror {}, from {from}", link.name),
+        findings: judge::judge(&source, &destination, &topics),
+        estimate: None,
+    };
+    match parsed.has("json") {
+        true => say(&format!("{}\n", report.json())),
+        false => say(&report.text()),
+    }
+    let obstacles = report.findings.of(Level::Obstacle).count();
+    Ok(if obstacles == 0 { 0 } else { FAILED })
+}
+
+/// The schemas of the registry in the option `url`; none without it.
+async fn schemas_of(
+    parsed: &Parsed,
+    url: &str,
+    file: &str,
+) -> Result<Option<Asked<Schemas>>, Failure> {
+    let Some(url) = parsed.value(url) else { return Ok(None) };
+    let mut properties = mirrors::properties(parsed, file)?;
+    properties.push((registry::URL.to_owned(), url.to_owned()));
+    let versions = schemas::every_version(parsed, &properties).await;
+    Ok(Some(versions.map(|all| look::schemas(&all)).map_err(|failure| failure.why)))
+}

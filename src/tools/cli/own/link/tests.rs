@@ -1,0 +1,106 @@
+//! The judgement finds each planted fault, and none between equal clusters.
+
+use serde_json::json;
+
+use super::judge::judge;
+use super::look::{self, Groups, Names, Side, Topic};
+use crate::cli::own::mirrors::tests::level;
+use crate::cli::own::takeover::check::report::Level::{self, Difference, Obstacle, Unchecked};
+use crate::client::mirrors::state::{Described, Phase};
+use crate::types::TopicPartition;
+
+fn with_schema(side: &mut Side, id: i64, text: &str) {
+    let version = json!({"subject": "t-value", "version": 1, "id": id, "schema": text});
+    side.schemas = Some(Ok(look::schemas(&[version])));
+}
+
+fn offsets(offset: i64) -> Groups {
+    [("g".to_owned(), [(TopicPartition::new("t", 0), offset)].into())].into()
+}
+
+fn side() -> Side {
+    let settings = [
+        ("min.insync.replicas", "2"),
+        ("retention.ms", "-1"),
+        ("max.message.bytes", "1000"),
+        ("cleanup.policy", "compact,delete"),
+    ];
+    let settings = settings.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+    let one = || Names::from(["one".to_owned()]);
+    let mut side = Side {
+        topics: [("t".to_owned(), Topic { partitions: 1, replicas: 3, in_sync: 3, settings })].into(),
+        groups: Ok(offsets(5)),
+        acls: Ok(Some(one())),
+        quotas: Ok(one()),
+        users: Ok(one()),
+        schemas: None,
+        clock_ms: Some(0),
+    };
+    with_schema(&mut side, 1, "a");
+    side
+}
+
+fn topic(side: &mut Side) -> &mut Topic {
+    side.topics.get_mut("t").expect("each side has it")
+}
+
+fn set(side: &mut Side, key: &str, value: &str) {
+    topic(side).settings.insert(key.to_owned(), value.to_owned());
+}
+
+fn found(source: &Side, destination: &Side, mirror: Described) -> Vec<(Level, &'static str)> {
+    let findings = judge(source, destination, &[mirror]);
+    let all = [Obstacle, Difference, Unchecked].into_iter().flat_map(|level| findings.of(level));
+    all.map(|finding| (finding.level, finding.kind)).collect()
+}
+
+fn planted(plant: impl FnOnce(&mut Side)) -> Vec<(Level, &'static str)> {
+    let mut destination = side();
+    plant(&mut destination);
+    found(&side(), &destination, level())
+}
+
+#[test]
+fn harmless_differences_are_no_findings() {
+    assert!(planted(|_| {}).is_empty());
+    assert!(planted(|it| set(it, "cleanup.policy", "delete, compact")).is_empty());
+    assert!(planted(|it| set(it, "max.message.bytes", "2000")).is_empty());
+    assert!(planted(|it| with_schema(it, 1, " a ")).is_empty());
+    assert!(planted(|it| it.clock_ms = Some(900)).is_empty());
+}
+
+#[test]
+fn each_fault_of_the_destination_is_found() {
+    let isr = "min.insync.replicas";
+    assert_eq!(planted(|it| set(it, "retention.ms", "1000")), [(Obstacle, "retention")]);
+    assert_eq!(planted(|it| set(it, "max.message.bytes", "9")), [(Obstacle, "message-size")]);
+    assert_eq!(planted(|it| set(it, "cleanup.policy", "delete")), [(Obstacle, "settings")]);
+    assert_eq!(planted(|it| set(it, isr, "1")), [(Difference, isr)]);
+    assert_eq!(planted(|it| set(it, isr, "3")), [(Difference, isr)]);
+    assert_eq!(planted(|it| topic(it).in_sync = 1), [(Obstacle, isr)]);
+    assert_eq!(planted(|it| topic(it).partitions = 0), [(Obstacle, "partitions")]);
+    assert_eq!(planted(|it| it.groups = Ok(Groups::new())), [(Obstacle, "groups")]);
+    assert_eq!(planted(|it| it.groups = Ok(offsets(2))), [(Difference, "groups")]);
+    assert_eq!(planted(|it| it.acls = Ok(Some(Names::new()))), [(Obstacle, "acls")]);
+    assert_eq!(planted(|it| it.acls = Ok(None)), [(Obstacle, "acls")]);
+    assert_eq!(planted(|it| it.acls = Err("denied".to_owned())), [(Unchecked, "acls")]);
+    assert_eq!(planted(|it| it.quotas = Ok(Names::new())), [(Difference, "quotas")]);
+    assert_eq!(planted(|it| it.users = Ok(Names::new())), [(Obstacle, "users")]);
+    assert_eq!(planted(|it| with_schema(it, 2, "a")), [(Obstacle, "schemas")]);
+    assert_eq!(planted(|it| with_schema(it, 1, "b")), [(Obstacle, "schemas")]);
+    assert_eq!(planted(|it| it.clock_ms = Some(-9_000)), [(Difference, "clocks")]);
+}
+
+#[test]
+fn topics_that_are_not_copied_are_found() {
+    let (mut late, mut paused, mut source) = (level(), level(), side());
+    late.partitions[0].source_end = Some(20);
+    late.partitions[0].lag_ms = Some(60_000);
+    assert_eq!(found(&side(), &side(), late), [(Obstacle, "lag"), (Difference, "lag")]);
+    paused.mirror.phase = Phase::Paused;
+    assert_eq!(found(&side(), &side(), paused), [(Obstacle, "state")]);
+    source.topics.insert("__consumer_offsets".to_owned(), Topic::default());
+    assert!(found(&source, &side(), level()).is_empty());
+    source.topics.insert("u".to_owned(), Topic::default());
+    assert_eq!(found(&source, &side(), level()), [(Difference, "topics")]);
+}

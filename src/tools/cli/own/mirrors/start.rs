@@ -1,0 +1,129 @@
+//! `cluster-mirrors --start`: finds the topics, looks at what they would lose, and starts them.
+
+use std::collections::BTreeSet;
+use std::time::Instant;
+
+use serde_json::json;
+
+use super::loss::{self, Cut};
+use super::{Choice, PAUSE, SPREAD_MAX, is_private, print};
+use crate::cli::argparse::Parsed;
+use crate::cli::complain;
+use crate::cli::own::command::{self, FAILED, Failure};
+use crate::client::mirrors::link::Link;
+use crate::client::mirrors::state::{Described, Phase};
+use crate::client::mirrors::{self, Start};
+use crate::client::{ClientError, Cluster};
+use crate::error::ErrorCode;
+
+pub(super) async fn start(
+    parsed: &Parsed,
+    cluster: &mut Cluster,
+    name: &str,
+) -> Result<i32, Failure> {
+    let factor = command::number(parsed, "replication-factor")?.map(i16::try_from).transpose();
+    let factor = factor.map_err(|_| Failure::misread("--replication-factor is too large"))?;
+    let options = Start { truncate: parsed.has("truncate"), replication_factor: factor };
+    let wanted = wanted(parsed, &super::link(cluster, name).await?).await?;
+    let known = mirrors::stored(cluster, None).await?;
+    let (skipped, topics): (Vec<_>, Vec<_>) =
+        wanted.into_iter().partition(|topic| running(&known, name, topic).is_some());
+    let mut cuts = Vec::new();
+    for topic in &topics {
+        let lost = once_known(cluster, async |it| mirrors::preview(it, name, topic).await).await;
+        let lost = lost.map_err(|error| Failure::new(format!("{topic}: {error}")))?;
+        let lost = lost.into_iter().filter(|(_, records)| *records > 0);
+        cuts.extend(lost.map(|(partition, records)| Cut {
+            topic: topic.clone(),
+            partition,
+            records,
+        }));
+    }
+    let (is_allowed, mut started) = (cuts.is_empty() || options.truncate, Vec::new());
+    if is_allowed {
+        for topic in &topics {
+            match once_known(cluster, async |it| mirrors::start(it, name, topic, options).await)
+                .await
+            {
+                Ok(()) => started.push(topic.clone()),
+                Err(error) => complain(&format!("{topic}: {error}\n")),
+            }
+        }
+        cuts.retain(|cut| started.contains(&cut.topic));
+        await_leaders(cluster, name, &started).await;
+    }
+    let mut text = loss::cuts(&cuts, is_allowed);
+    text.extend(skipped.iter().map(|topic| format!("{topic} is mirrored already\n")));
+    text.extend(started.iter().map(|topic| format!("started {topic}\n")));
+    let truncated = is_allowed && !cuts.is_empty();
+    let json = json!({"started": started, "skipped": skipped, "truncated": truncated, "cuts": cuts});
+    print(parsed, &json, &text);
+    Ok(if started.len() == topics.len() { 0 } else { FAILED })
+}
+
+/// The topic, if it is a mirror of `link` now.
+fn running<'a>(all: &'a [Described], link: &str, topic: &str) -> Option<&'a Described> {
+    let found = all.iter().find(|one| one.topic == topic);
+    found.filter(|one| one.mirror.link == link && one.mirror.phase != Phase::Stopped)
+}
+
+/// The names in a list that has no pattern. A dot counts as itself.
+pub(super) fn plain_names(list: &str) -> Option<BTreeSet<String>> {
+    let is_plain = |name: &str| {
+        !name.is_empty() && name.chars().all(|it| it.is_ascii_alphanumeric() || "._-".contains(it))
+    };
+    list.split(',').map(str::trim).map(|name| is_plain(name).then(|| name.to_owned())).collect()
+}
+
+async fn wanted(parsed: &Parsed, link: &Link) -> Result<Vec<String>, Failure> {
+    let (choice, mut wanted) = (Choice::of(parsed)?, Vec::new());
+    let names = match plain_names(&parsed.values("topics").join(",")) {
+        Some(names) => names,
+        None => {
+            let listed = super::source(parsed, link)?.metadata(None, false).await;
+            let unlisted = |error: ClientError| {
+                Failure::new(format!("the source's topics cannot be listed from here: {error}"))
+            };
+            let names = listed.map_err(unlisted)?.topics.into_iter().filter_map(|topic| topic.name);
+            names.filter(|name| !is_private(name)).collect()
+        }
+    };
+    for name in names {
+        if choice.has(&name)? {
+            wanted.push(name);
+        }
+    }
+    match wanted.is_empty() {
+        true => Err(Failure::new("the source has no such topic")),
+        false => Ok(wanted),
+    }
+}
+
+/// Repeats a request while its broker may not have heard of a new link yet.
+async fn once_known<T>(
+    cluster: &mut Cluster,
+    ask: impl AsyncFn(&mut Cluster) -> Result<T, ClientError>,
+) -> Result<T, ClientError> {
+    let began = Instant::now();
+    loop {
+        let answer = ask(cluster).await;
+        let code = answer.as_ref().err().and_then(|error| error.code());
+        if code != Some(ErrorCode::ResourceNotFound) || began.elapsed() >= SPREAD_MAX {
+            return answer;
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+/// Waits a moment for the leaders to know of the start, so that the next command finds the topics.
+async fn await_leaders(cluster: &mut Cluster, link: &str, topics: &[String]) {
+    let began = Instant::now();
+    while began.elapsed() < SPREAD_MAX {
+        let all = mirrors::describe(cluster, None).await.unwrap_or_default();
+        let is_led = |one: &Described| one.partitions.iter().all(|it| it.leader.is_some());
+        if topics.iter().all(|topic| running(&all, link, topic).is_some_and(is_led)) {
+            return;
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}

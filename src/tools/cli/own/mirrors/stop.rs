@@ -1,0 +1,72 @@
+//! `cluster-mirrors --stop`: asks for the stops, waits until the topics accept writes, and names the loss.
+
+use std::time::{Duration, Instant};
+
+use super::{PAUSE, change_each, chosen, loss, print};
+use crate::cli::argparse::Parsed;
+use crate::cli::complain;
+use crate::cli::own::command::{self, FAILED, Failure};
+use crate::client::Cluster;
+use crate::client::mirrors::state::Described;
+use crate::client::mirrors::{self, Action};
+
+const TIMEOUT_SECONDS: u64 = 120;
+/// The time between two reports of what a stop waits for.
+const TELL_EVERY: Duration = Duration::from_secs(5);
+
+pub(super) async fn stop(
+    parsed: &Parsed,
+    cluster: &mut Cluster,
+    name: &str,
+) -> Result<i32, Failure> {
+    let seconds = command::number(parsed, "timeout")?.map_or(TIMEOUT_SECONDS, i64::unsigned_abs);
+    super::link(cluster, name).await?;
+    let topics = chosen(parsed, mirrors::stored(cluster, None).await?)?;
+    if topics.is_empty() {
+        return Err(Failure::new(format!("cluster mirror '{name}' has no such topic")));
+    }
+    let action = if parsed.has("now") { Action::StopNow } else { Action::Stop };
+    let asked = change_each(cluster, &topics, action).await;
+    let seen = follow(cluster, &asked, Duration::from_secs(seconds)).await?;
+    let (stopped, waiting): (Vec<_>, Vec<_>) = seen.into_iter().partition(loss::is_writable);
+    print(parsed, &loss::json(&stopped), &loss::text(&stopped));
+    if !waiting.is_empty() {
+        let ways = match action {
+            Action::Stop => "; --resume calls it off, --stop --now gives up the rest",
+            _ => "",
+        };
+        return Err(Failure::new(format!(
+            "not all topics are writable after {seconds} s:\n{}the stop goes on: this command waits again{ways}",
+            loss::waits(&waiting)
+        )));
+    }
+    Ok(if stopped.len() == topics.len() { 0 } else { FAILED })
+}
+
+/// The state of the topics when all are writable, or when the time is over.
+async fn follow(
+    cluster: &mut Cluster,
+    topics: &[String],
+    timeout: Duration,
+) -> Result<Vec<Described>, Failure> {
+    let (began, mut told) = (Instant::now(), Instant::now());
+    loop {
+        let is_late = began.elapsed() >= timeout;
+        match mirrors::describe(cluster, None).await {
+            Ok(mut seen) => {
+                seen.retain(|one| topics.contains(&one.topic));
+                if is_late || seen.iter().all(loss::is_writable) {
+                    return Ok(seen);
+                }
+                if told.elapsed() >= TELL_EVERY {
+                    told = Instant::now();
+                    complain(&format!("waiting for:\n{}", loss::waits(&seen)));
+                }
+            }
+            Err(error) if is_late => return Err(error.into()),
+            // A broker may restart meanwhile.
+            Err(_) => {}
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
