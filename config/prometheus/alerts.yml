@@ -150,6 +150,30 @@ groups:
           summary: "The healer would move replicas, and may not"
           description: "`vltava why healer` lists the moves. It makes them with healer.level=on."
 
+      - alert: VltavaMirrorLagsInRecords
+        expr: sum by (mirror, topic) (vltava_mirror_lag_records) > 100000
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "A fail-over would lose {{ $value | humanize }} records of {{ $labels.topic }}"
+          description: "`vltava cluster-mirrors --describe` shows the partitions. Look at the network and the throttle."
+
+      - alert: VltavaMirrorLagsInSeconds
+        expr: max by (mirror) (vltava_mirror_lag_seconds) > 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The cluster mirror {{ $labels.mirror }} is {{ $value | humanizeDuration }} behind its source"
+          description: "`vltava cluster-mirrors --describe` has the reason. The source may be away, or a topic paused."
+
+      - alert: VltavaMirrorHasFailed
+        expr: sum by (mirror) (vltava_mirror_partitions{state="FAILED"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions of the cluster mirror {{ $labels.mirror }} have failed"
+          description: "`vltava cluster-mirrors --describe` has the reason. They copy nothing until --recover."
+
       - alert: VltavaActorsDie
         expr: sum by (instance) (increase(vltava_actor_restarts_total[15m])) > 3
         labels: {severity: warning}

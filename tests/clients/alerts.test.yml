@@ -74,6 +74,24 @@ tests:
         exp_samples:
           - {labels: '{alertname="VltavaHealerIsStuck"}', value: 1}
 
+  - name: cluster mirrors that are slow, cut off, failed and well
+    interval: 1m
+    input_series:
+      - {series: 'vltava_mirror_lag_records{mirror="slow",topic="t",partition="0"}', values: "60000x60"}
+      - {series: 'vltava_mirror_lag_records{mirror="slow",topic="t",partition="1"}', values: "60000x60"}
+      - {series: 'vltava_mirror_lag_records{mirror="well",topic="u",partition="0"}', values: "0x25 200000x2 0x30"}
+      - {series: 'vltava_mirror_lag_seconds{mirror="away",topic="v",partition="0"}', values: "0+60x60"}
+      - {series: 'vltava_mirror_lag_seconds{mirror="well",topic="u",partition="0"}', values: "1x60"}
+      - {series: 'vltava_mirror_partitions{mirror="failed",state="FAILED"}', values: "2x60"}
+      - {series: 'vltava_mirror_partitions{mirror="well",state="MIRRORING"}', values: "1x60"}
+    promql_expr_test:
+      - expr: count by (alertname, mirror) (ALERTS{alertstate="firing", alertname=~"VltavaMirror.*"})
+        eval_time: 27m
+        exp_samples:
+          - {labels: '{alertname="VltavaMirrorLagsInRecords", mirror="slow"}', value: 1}
+          - {labels: '{alertname="VltavaMirrorLagsInSeconds", mirror="away"}', value: 1}
+          - {labels: '{alertname="VltavaMirrorHasFailed", mirror="failed"}', value: 1}
+
   - name: remote storage is away
     interval: 1m
     input_series:

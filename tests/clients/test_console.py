@@ -30,7 +30,7 @@ TOPICS = 1000
 # or the focus has moved to the new one.
 DRAWN_ANEW = (StaleElementReferenceException, ElementNotInteractableException)
 PAGES = ["", "topics", "groups", "brokers", "brokers/1", "brokers/1/loggers", "security", "transactions", "actors"]
-PAGES += ["schemas"]
+PAGES += ["schemas", "mirrors"]
 MARKUP = "<img src=x onerror=\"document.title='caught'\"><script>document.title='caught'</script>&amp;"
 # JSON that changes when it is parsed and printed, and a timestamp that a JavaScript number cannot hold.
 EXACT = r'{"id":9007199254740993,"price":1.10,"a":1,"a":[],"2":"\u00e9,  {"}'

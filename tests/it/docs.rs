@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use crate::tidy::{crates, modules};
 
-const PAGES: [&str; 20] = [
+const PAGES: [&str; 22] = [
     "README.md",
     "CONTRIBUTING.md",
     "ARCHITECTURE.md",
@@ -19,9 +19,11 @@ const PAGES: [&str; 20] = [
     "docs/http.md",
     "docs/install.md",
     "docs/metrics.md",
+    "docs/mirrors.md",
     "docs/operations.md",
     "docs/performance.md",
     "docs/queues.md",
+    "docs/regions.md",
     "docs/schemas.md",
     "docs/security.md",
     "docs/takeover.md",

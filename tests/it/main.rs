@@ -7,6 +7,7 @@ mod docs;
 mod encryption;
 mod failover;
 mod live;
+mod mirror_tools;
 mod mirrors;
 mod operations;
 mod producing;

@@ -54,6 +54,8 @@
 //! | `user-delete` | `user`, `mechanism` | |
 //! | `transactions` | | `open`: transactions of partitions, and whether a coordinator knows them |
 //! | `transaction-abort` | one of `open` | |
+//! | `mirrors` | | `mirrors`: the links to other clusters, with their topics and partitions |
+//! | `mirror-change` | `topic`, `action`: `pause`, `resume`, `recover`, `stop` or `stop-now` | |
 //!
 //! # Invariants
 //!
@@ -73,6 +75,7 @@ pub mod gate;
 mod groups;
 mod guard;
 mod messages;
+mod mirrors;
 mod records;
 mod reply;
 mod reset;

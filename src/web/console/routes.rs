@@ -6,7 +6,7 @@ use serde_json::Value;
 use super::fault::Fault;
 use super::service::Node;
 use super::{
-    cluster as brokers, configs, counters, groups, messages, reset, rights, schemas, topics,
+    cluster as brokers, configs, counters, groups, messages, mirrors, reset, rights, schemas, topics,
     transactions,
 };
 use crate::client::Cluster;
@@ -56,6 +56,8 @@ pub(super) async fn answer(
         "user-delete" => rights::delete_user(cluster, read(body)?).await,
         "transactions" => transactions::list(cluster, node.clock.now()).await,
         "transaction-abort" => transactions::abort(cluster, &read(body)?, node.clock.now()).await,
+        "mirrors" => mirrors::list(cluster).await,
+        "mirror-change" => mirrors::change(cluster, &read(body)?).await,
         _ => Err(Fault::unknown(format!("There is no call {name:?}."))),
     }
 }

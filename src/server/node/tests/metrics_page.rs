@@ -2,12 +2,17 @@
 //! by hand, and stays.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use super::super::gauges;
 use super::dead_letters::{GROUP, begin};
 use super::harness::Node;
 use super::lags::{certificate, commit_start, find_coordinator};
 use super::requests::{CREATE, PRODUCE, batch, create, produce};
+use crate::api::mirrors::described;
+use crate::client::mirrors::link::{BOOTSTRAP, Link};
+use crate::client::mirrors::{self, Start};
+use crate::client::{Cluster, Settings};
 use crate::metrics::{Lag, Page, RemoteEvent};
 use crate::quota::{Client, Kind, keys};
 use crate::testing::{repository_file, until};
@@ -52,6 +57,7 @@ const SECTIONS: &[(&str, &[&str])] = &[
     ("The share coordinator", &["kafka_server_share_coordinator_"]),
     ("Share partitions", &["kafka_server_share"]),
     ("The schema registry", &["kafka_schema_registry_", "vltava_schema_registry_"]),
+    ("Cluster mirrors", &["vltava_mirror_"]),
     ("Controller, metadata and quorum", &[
         "kafka_broker", "kafka_controller_", "kafka_server_brokermetadata", "kafka_server_metadataloader_",
         "kafka_server_node_", "kafka_server_raft_", "kafka_server_snapshot", "kafka_topic_",
@@ -173,6 +179,27 @@ async fn use_everything(node: &Node) {
     node.parts.quorum.metrics().elected(now);
 }
 
+/// Has the node mirror a topic of another one, which it returns.
+async fn mirror(node: &Node) -> Node {
+    let source = Node::fresh(&[]).await;
+    source.ask(&create("m", 1, &[]), CREATE).await.expect("an answer");
+    let records = produce("m", 0, batch(&["value".to_owned()], None));
+    source.ask(&records, PRODUCE).await.expect("an answer");
+    let mut cluster = Cluster::new(&node.address(0), Settings::default(), Duration::from_secs(30));
+    let settings = BTreeMap::from([(BOOTSTRAP.to_owned(), source.address(0))]);
+    let link = Link { name: "other".to_owned(), settings };
+    mirrors::create(&mut cluster, &link).await.expect("a link");
+    let context = &node.parts.context;
+    until(|| crate::metadata::mirrors::link(&context.image(), "other").is_some()).await;
+    mirrors::start(&mut cluster, "other", "m", Start::default()).await.expect("a mirror");
+    until(|| {
+        let mut partitions = described(context).into_iter().flat_map(|topic| topic.partitions);
+        partitions.any(|status| status.lag().is_some() && status.lag_ms.is_some())
+    })
+    .await;
+    source
+}
+
 #[test]
 fn the_page_has_the_series_of_a_node() {
     let series = actix_rt::System::new().block_on(async {
@@ -196,6 +223,7 @@ fn the_page_has_the_series_of_a_node() {
         let metrics = node.parts.context.metrics.clone();
         gauges::install(&metrics, &node.parts);
         let _client = node.connect("client").await;
+        let source = mirror(&node).await;
         use_everything(&node).await;
         let mut all = metrics.read(0, series).await;
         // A scrape has little time for the disk, and a busy machine may use it up.
@@ -205,6 +233,7 @@ fn the_page_has_the_series_of_a_node() {
             }
         }
         node.stop().await;
+        source.stop().await;
         all
     });
     let written = std::fs::read_to_string(repository_file(PAGE)).expect("the page is there");

@@ -14,6 +14,7 @@ const PAGES = {
   brokers: ["Brokers", "./brokers.js"],
   security: ["Security", "./security.js"],
   transactions: ["Transactions", "./transactions.js"],
+  mirrors: ["Mirrors", "./mirrors.js"],
   actors: ["Actors", "./actors.js"],
 };
 

@@ -142,8 +142,8 @@ fn limit(topic: &Topic, key: &str) -> Option<u64> {
 
 /// The replicas that a write with acks=all needs. A partition with fewer needs them all.
 fn needed(topic: &Topic) -> usize {
-    let set = topic.settings.get("min.insync.replicas").and_then(|value| value.parse().ok());
-    set.unwrap_or(1).min(topic.replicas)
+    let set = topic.settings.get("min.insync.replicas");
+    set.and_then(|value| value.parse::<usize>().ok()).unwrap_or(1).min(topic.replicas)
 }
 
 fn replicas(notes: &mut Notes, name: &str, theirs: &Topic, ours: &Topic) {

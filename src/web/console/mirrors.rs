@@ -1,0 +1,68 @@
+//! Cluster mirrors: the links to other clusters, the state and the lag of their topics, and changes of these.
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::fault::Fault;
+use crate::client::Cluster;
+use crate::client::mirrors::link::BOOTSTRAP;
+use crate::client::mirrors::state::{Described, Status};
+use crate::client::mirrors::{self, Action};
+
+/// A change of one mirrored topic.
+#[derive(Deserialize)]
+pub(super) struct Change {
+    topic: String,
+    action: String,
+}
+
+fn topic(one: &Described) -> Value {
+    let partition = |status: &Status| {
+        let stop = status.stored.stop.as_ref();
+        json!({
+            "partition": status.partition,
+            "state": status.state(one.mirror.phase).name(),
+            "leader": status.leader,
+            "sourceEnd": status.source_end.or(stop.and_then(|stop| stop.source_end)),
+            "end": status.end,
+            "lag": status.lag(),
+            "lagMs": status.lag_ms,
+            "problem": status.stored.failure.as_ref().or(status.problem.as_ref()),
+            "stoppedAt": stop.map(|stop| stop.at.offset),
+        })
+    };
+    json!({
+        "topic": one.topic,
+        "phase": one.mirror.phase.name(),
+        "inOrder": one.mirror.is_in_order,
+        "partitions": one.partitions.iter().map(partition).collect::<Vec<_>>(),
+    })
+}
+
+pub(super) async fn list(cluster: &mut Cluster) -> Result<Value, Fault> {
+    let links = mirrors::list(cluster).await?;
+    let topics = match links.is_empty() {
+        true => Vec::new(),
+        false => mirrors::describe(cluster, None).await?,
+    };
+    let mut rows = Vec::new();
+    for link in &links {
+        let own: Vec<_> = topics.iter().filter(|it| it.mirror.link == link.name).map(topic).collect();
+        rows.push(json!({"name": link.name, "source": link.get(BOOTSTRAP), "topics": own}));
+    }
+    Ok(json!({"mirrors": rows}))
+}
+
+/// No action here removes records: that needs the command line, which shows them first.
+pub(super) async fn change(cluster: &mut Cluster, asked: &Change) -> Result<Value, Fault> {
+    let action = match asked.action.as_str() {
+        "pause" => Action::Pause,
+        "resume" => Action::Resume,
+        "recover" => Action::Recover,
+        "stop" => Action::Stop,
+        "stop-now" => Action::StopNow,
+        other => return Err(Fault::wrong(format!("There is no action {other:?}."))),
+    };
+    mirrors::change(cluster, &asked.topic, action).await?;
+    Ok(json!({}))
+}

@@ -1,0 +1,94 @@
+// Cluster mirrors: the links to other clusters, and the state and the lag of their topics.
+
+import { call } from "./api.js";
+import { ask } from "./dialog.js";
+import { h, later, link, note, panel } from "./dom.js";
+import { duration, number } from "./format.js";
+import { table } from "./table.js";
+
+/** The title of each action, and what it does. */
+const ACTIONS = {
+  pause: ["Pause", "Nothing is copied until you resume."],
+  resume: ["Resume", "Records are copied again. A stop that still waits is called off."],
+  recover: ["Recover", "Failed partitions try again."],
+  stop: ["Stop", "The topic accepts writes once all records have arrived. Stop the source's producers first."],
+  "stop-now": ["Fail over", "The topic accepts writes at once. Records that have not arrived are lost, and open transactions are aborted."],
+};
+const BY_PHASE = {
+  mirroring: ["pause", "stop", "stop-now"],
+  paused: ["resume", "stop", "stop-now"],
+  draining: ["resume", "stop-now"],
+};
+
+const hasFailed = (topic) => topic.partitions.some((one) => one.state === "FAILED");
+const known = (topic, key) => topic.partitions.filter((one) => one[key] !== null).map((one) => Number(one[key]));
+const lag = (topic) => known(topic, "lag").reduce((sum, one) => (sum ?? 0) + one, null);
+const lagMs = (topic) => known(topic, "lagMs").reduce((most, one) => Math.max(most ?? 0, one), null);
+const span = (ms) => (ms === null ? "" : duration(Number(ms)));
+
+async function change(topic, action, again) {
+  const [submit, text] = ACTIONS[action];
+  const run = () => call("mirror-change", { topic, action });
+  if (await ask({ title: `${submit}: ${topic}`, text, submit, danger: action.startsWith("stop"), run })) {
+    note("The cluster has accepted the change.");
+    again();
+  }
+}
+
+function buttons(one, again) {
+  const actions = [...(hasFailed(one) ? ["recover"] : []), ...(BY_PHASE[one.phase] ?? [])];
+  const button = (action) => {
+    const [title] = ACTIONS[action];
+    return h("button", { onclick: () => change(one.topic, action, again), "aria-label": `${title} ${one.topic}` }, title);
+  };
+  return h("div", { class: "bar" }, actions.map(button));
+}
+
+function states(topic) {
+  return [...new Set(topic.partitions.map((one) => one.state))].join(", ");
+}
+
+/** What a fail-over has lost, or why a partition does not get on. */
+function remark(one) {
+  if (one.state !== "STOPPED") return one.problem ?? (one.leader === null ? "Its leader does not answer." : "");
+  if (one.inOrder) return `Stopped in order at offset ${number(one.stoppedAt)}.`;
+  const lost = one.sourceEnd === null ? 0n : BigInt(one.sourceEnd) - BigInt(one.stoppedAt);
+  return `Failed over at offset ${number(one.stoppedAt)}. Known to be lost: ${number(lost > 0 ? lost : 0)}; later records of the source are unknown.`;
+}
+
+function mirror({ name, source, topics }, again) {
+  const ofTopics = [
+    { title: "Topic", value: (one) => one.topic, show: (one) => link(one.topic, "topics", one.topic) },
+    { title: "State", value: states, show: (one) => h("span", { class: hasFailed(one) && "bad" }, states(one)) },
+    { title: "Lag", value: lag, number: true },
+    { title: "Behind by", value: lagMs, show: (one) => span(lagMs(one)), number: true },
+    { title: "", show: (one) => buttons(one, again) },
+  ];
+  const ofPartitions = [
+    { title: "Partition", value: (one) => `${one.topic}-${one.partition}` },
+    { title: "State", value: (one) => one.state },
+    { title: "Source's end", value: (one) => one.sourceEnd, number: true },
+    { title: "End", value: (one) => one.end, number: true },
+    { title: "Lag", value: (one) => one.lag, number: true },
+    { title: "Behind by", value: (one) => one.lagMs, show: (one) => span(one.lagMs), number: true },
+    { title: "Note", value: remark },
+  ];
+  const partitions = topics.flatMap(({ topic, inOrder, partitions }) => partitions.map((one) => ({ ...one, topic, inOrder })));
+  return panel(name,
+    h("p", { class: "faint" }, `From ${source}`),
+    table({ label: `topics of ${name}`, columns: ofTopics, rows: topics, empty: "No topic is mirrored." }),
+    partitions.length > 0 && table({ label: `partitions of ${name}`, columns: ofPartitions, rows: partitions, perPage: 20 }));
+}
+
+async function list(again) {
+  const { mirrors } = await call("mirrors");
+  const none = "This cluster mirrors no other. The command vltava cluster-mirrors creates a link and starts its topics.";
+  if (mirrors.length === 0) return panel("", h("p", { class: "faint" }, none));
+  return h("div", {}, mirrors.map((one) => mirror(one, again)));
+}
+
+export async function show(main) {
+  const place = later(() => list(() => place.again()));
+  main.append(h("h1", {}, "Mirrors"), place);
+  return place.ready;
+}

@@ -1,0 +1,82 @@
+//! `vltava cluster-mirrors` and `vltava link check` with two clusters: a fail-over, the way back, a stop in order.
+
+use serde_json::Value;
+
+use super::cluster::{Cluster, text};
+use super::live::until;
+
+/// Runs a tool about the cluster mirror `other`, and returns its exit code and its JSON.
+fn run(cluster: &Cluster, tool: &str, arguments: &[&str]) -> (i32, Value) {
+    let arguments = [&["--mirror", "other", "--json"][..], arguments].concat();
+    let output = cluster.spawn(tool, &arguments).wait_with_output().expect("an end");
+    // Without a result, a failed assertion shows the complaint.
+    let json = serde_json::from_slice(&output.stdout).unwrap_or_else(|_| text(&output).into());
+    (output.status.code().expect("an exit code"), json)
+}
+
+fn mirrors(cluster: &Cluster, arguments: &[&str]) -> Value {
+    let (code, json) = run(cluster, "cluster-mirrors", arguments);
+    assert_eq!(code, 0, "{arguments:?}: {json}");
+    json
+}
+
+fn create(cluster: &Cluster, source: &Cluster) {
+    // As an editor of Windows saves it.
+    let file = cluster.dir(1).join("mirror.properties");
+    let settings = format!("\u{feff}bootstrap.servers={}\r\n", source.bootstrap());
+    std::fs::write(&file, settings).expect("a file");
+    mirrors(cluster, &["--create", "--mirror-config", file.to_str().expect("a plain path")]);
+}
+
+fn produce(cluster: &Cluster, lines: &str) -> String {
+    cluster.tool("console-producer", &["--topic", "orders"], lines)
+}
+
+fn await_level(cluster: &Cluster, end: i64) {
+    until("all records have arrived", || {
+        let described = mirrors(cluster, &["--describe"]);
+        let partition = &described["mirrors"][0]["topics"][0]["partitions"][0];
+        let is_level = partition["destination_offset"] == end && partition["lag"] == 0;
+        is_level && partition["state"] == "MIRRORING"
+    });
+}
+
+#[test]
+fn the_tools_check_fail_over_and_go_back() {
+    let (mut east, west) = (Cluster::combined(1, &[]), Cluster::combined(1, &[]));
+    east.create("orders", 1, 1);
+    east.create("logs", 1, 1);
+    produce(&east, "a\nb\n");
+    create(&west, &east);
+    let (code, checked) = run(&west, "link check", &[]);
+    assert!(code == 1 && checked["obstacles"][0]["kind"] == "topics", "{checked}");
+
+    assert_eq!(mirrors(&west, &["--start", "--topics", "ord.*"])["started"][0], "orders");
+    assert_eq!(mirrors(&west, &["--start", "--topics", "orders"])["skipped"][0], "orders");
+    await_level(&west, 2);
+    let (code, checked) = run(&west, "link check", &[]);
+    assert!(code == 0 && checked["differences"][0]["place"] == "logs", "{checked}");
+    assert_eq!(checked["unchecked"].as_array().map(Vec::len), Some(0), "{checked}");
+    assert_eq!(run(&west, "cluster-mirrors", &["--delete"]).0, 1);
+
+    // A stop in order needs the source. A fail-over does not.
+    east.kill(1);
+    assert_eq!(run(&west, "cluster-mirrors", &["--stop", "--timeout", "1"]).0, 1);
+    let stopped = mirrors(&west, &["--stop", "--now"]);
+    assert_eq!(stopped["topics"][0]["partitions"][0]["stopped_at"], 2, "{stopped}");
+    assert_eq!(stopped["is_loss_complete"], false);
+    let said = produce(&west, "c\n");
+    assert!(!said.contains("ERROR"), "{said}");
+
+    east.start(1);
+    produce(&east, "x\ny\nz\n");
+    create(&east, &west);
+    let (code, refused) = run(&east, "cluster-mirrors", &["--start", "--topics", "orders"]);
+    assert!(code == 1 && refused["cuts"][0]["records"] == 3, "{refused}");
+    assert_eq!(mirrors(&east, &["--start", "--topics", "orders", "--truncate"])["truncated"], true);
+    assert_eq!(mirrors(&east, &["--stop"])["is_loss_complete"], true);
+    let all = ["--topic", "orders", "--partition", "0", "--offset", "0", "--max-messages", "3"];
+    let read = east.tool("console-consumer", &all, "");
+    assert!(read.starts_with("a\nb\nc\n"), "{read}");
+    assert_eq!(mirrors(&east, &["--delete"])["deleted"], "other");
+}
