@@ -20,7 +20,7 @@ from selenium.webdriver.common.keys import Keys
 from selenium.webdriver.remote.webelement import WebElement
 from selenium.webdriver.support.ui import Select
 
-from web import RegistryNode
+from web import RegistryNode, tool
 
 CHROMIUM, DRIVER = shutil.which("chromium"), shutil.which("chromedriver")
 pytestmark = pytest.mark.skipif(not (CHROMIUM and DRIVER), reason="there is no Chromium")
@@ -369,6 +369,36 @@ def test_the_keyboard_is_enough(page: Browser) -> None:
     page.press(Keys.ESCAPE)
     assert page.driver.find_elements(By.CSS_SELECTOR, "dialog") == []
     assert page.driver.switch_to.active_element.text == "Delete"
+
+
+def test_a_mirror_is_paused_and_failed_over(tmp_path: Path, node: Node, browser: Browser) -> None:
+    west = Node(str(tmp_path / "west")).start()
+    try:
+        assert west.process.stdout
+        browser.url = str(west.process.stdout.readline()).split(": ")[1].strip()
+        settings = tmp_path / "east.properties"
+        settings.write_text(f"bootstrap.servers={node.address}\n")
+        for action in (["--create", "--mirror-config", str(settings)], ["--start", "--topics", "orders-0000"]):
+            done = tool("cluster-mirrors", "--bootstrap-server", west.address, "--mirror", "east", *action)
+            assert done.returncode == 0, done.stderr
+
+        def shows_anew(text: str) -> None:
+            def has_it() -> bool:
+                browser.open("mirrors")
+                return text in browser.text()
+
+            until(f"the page shows {text!r}", has_it)
+
+        shows_anew("MIRRORING")
+        for button, result in (("Pause", "PAUSED"), ("Fail over", "Failed over at offset")):
+            browser.button(button).click()
+            browser.button(button, "dialog").click()
+            until("the dialog is closed", lambda: not browser.text("dialog"))
+            shows_anew(result)
+        assert browser.complaints() == []
+    finally:
+        browser.driver.get("about:blank")
+        west.end()
 
 
 def test_a_user_sees_only_resources_that_acls_allow(tmp_path: Path, browser: Browser) -> None:

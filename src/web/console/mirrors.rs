@@ -39,6 +39,25 @@ fn topic(one: &Described) -> Value {
     })
 }
 
+/// The last round of each part of a link's copier. The topics are shown even if its broker does not answer.
+async fn copier(cluster: &mut Cluster, link: &str) -> Value {
+    let status = match mirrors::copier_status(cluster, link).await {
+        Ok(status) => status,
+        Err(error) => return json!({"error": error.to_string()}),
+    };
+    let parts = status.parts.iter().map(|(part, it)| {
+        json!({
+            "part": part.name(),
+            "at": it.at,
+            "seen": it.seen,
+            "copied": it.copied,
+            "skipped": it.skipped,
+            "problem": it.problem,
+        })
+    });
+    json!({"parts": parts.collect::<Vec<_>>()})
+}
+
 pub(super) async fn list(cluster: &mut Cluster) -> Result<Value, Fault> {
     let links = mirrors::list(cluster).await?;
     let topics = match links.is_empty() {
@@ -47,8 +66,10 @@ pub(super) async fn list(cluster: &mut Cluster) -> Result<Value, Fault> {
     };
     let mut rows = Vec::new();
     for link in &links {
-        let own: Vec<_> = topics.iter().filter(|it| it.mirror.link == link.name).map(topic).collect();
-        rows.push(json!({"name": link.name, "source": link.get(BOOTSTRAP), "topics": own}));
+        let own: Vec<_> =
+            topics.iter().filter(|it| it.mirror.link == link.name).map(topic).collect();
+        let (source, copier) = (link.get(BOOTSTRAP), copier(cluster, &link.name).await);
+        rows.push(json!({"name": link.name, "source": source, "copier": copier, "topics": own}));
     }
     Ok(json!({"mirrors": rows}))
 }

@@ -6,8 +6,8 @@ use serde_json::Value;
 use super::fault::Fault;
 use super::service::Node;
 use super::{
-    cluster as brokers, configs, counters, groups, messages, mirrors, reset, rights, schemas, topics,
-    transactions,
+    cluster as brokers, configs, counters, groups, messages, mirrors, reset, rights, schemas,
+    topics, transactions,
 };
 use crate::client::Cluster;
 use crate::local_registry::Schemas;

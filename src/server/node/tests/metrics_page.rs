@@ -10,7 +10,7 @@ use super::harness::Node;
 use super::lags::{certificate, commit_start, find_coordinator};
 use super::requests::{CREATE, PRODUCE, batch, create, produce};
 use crate::api::mirrors::described;
-use crate::client::mirrors::link::{BOOTSTRAP, Link};
+use crate::client::mirrors::link::{BOOTSTRAP, Link, SYNC_MS};
 use crate::client::mirrors::{self, Start};
 use crate::client::{Cluster, Settings};
 use crate::metrics::{Lag, Page, RemoteEvent};
@@ -186,7 +186,10 @@ async fn mirror(node: &Node) -> Node {
     let records = produce("m", 0, batch(&["value".to_owned()], None));
     source.ask(&records, PRODUCE).await.expect("an answer");
     let mut cluster = Cluster::new(&node.address(0), Settings::default(), Duration::from_secs(30));
-    let settings = BTreeMap::from([(BOOTSTRAP.to_owned(), source.address(0))]);
+    let settings = BTreeMap::from([
+        (BOOTSTRAP.to_owned(), source.address(0)),
+        (SYNC_MS.to_owned(), "100".to_owned()),
+    ]);
     let link = Link { name: "other".to_owned(), settings };
     mirrors::create(&mut cluster, &link).await.expect("a link");
     let context = &node.parts.context;
@@ -197,6 +200,18 @@ async fn mirror(node: &Node) -> Node {
         partitions.any(|status| status.lag().is_some() && status.lag_ms.is_some())
     })
     .await;
+    // The copier's series comes with its first round.
+    let has_copied = async {
+        while mirrors::copier_status(&mut cluster, "other")
+            .await
+            .expect("a status")
+            .parts
+            .is_empty()
+        {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), has_copied).await.expect("a round");
     source
 }
 

@@ -3,7 +3,7 @@
 import { call } from "./api.js";
 import { ask } from "./dialog.js";
 import { h, later, link, note, panel } from "./dom.js";
-import { duration, number } from "./format.js";
+import { duration, number, time } from "./format.js";
 import { table } from "./table.js";
 
 /** The title of each action, and what it does. */
@@ -56,7 +56,20 @@ function remark(one) {
   return `Failed over at offset ${number(one.stoppedAt)}. Known to be lost: ${number(lost > 0 ? lost : 0)}; later records of the source are unknown.`;
 }
 
-function mirror({ name, source, topics }, again) {
+function rounds(name, copier) {
+  if (copier.error) return h("p", { class: "bad" }, `The state of the copier is unknown: ${copier.error}`);
+  const columns = [
+    { title: "Copier", value: (one) => one.part },
+    { title: "Last round", value: (one) => one.at, show: (one) => time(one.at) },
+    { title: "Seen", value: (one) => one.seen, number: true },
+    { title: "Copied", value: (one) => one.copied, number: true },
+    { title: "Skipped", value: (one) => one.skipped, number: true },
+    { title: "Problem", value: (one) => one.problem ?? "" },
+  ];
+  return table({ label: `copier of ${name}`, columns, rows: copier.parts, empty: "The copier has had no round yet." });
+}
+
+function mirror({ name, source, copier, topics }, again) {
   const ofTopics = [
     { title: "Topic", value: (one) => one.topic, show: (one) => link(one.topic, "topics", one.topic) },
     { title: "State", value: states, show: (one) => h("span", { class: hasFailed(one) && "bad" }, states(one)) },
@@ -77,6 +90,7 @@ function mirror({ name, source, topics }, again) {
   return panel(name,
     h("p", { class: "faint" }, `From ${source}`),
     table({ label: `topics of ${name}`, columns: ofTopics, rows: topics, empty: "No topic is mirrored." }),
+    rounds(name, copier),
     partitions.length > 0 && table({ label: `partitions of ${name}`, columns: ofPartitions, rows: partitions, perPage: 20 }));
 }
 

@@ -17,7 +17,7 @@ use crate::types::Millis;
 const SKEW_MAX_MS: Millis = 5_000;
 const DESCRIBE: &str = "vltava cluster-mirrors --describe shows each partition";
 const CONFIGURE: &str = "change the setting at the destination: vltava configs --alter";
-const COPY: &str = "see the copier in vltava cluster-mirrors --describe, and the mirror's filters";
+const COPY: &str = "see the copier in vltava cluster-mirrors --describe, and mirror.groups.include";
 
 /// A finding without its places: its level, its kind, its cause and the next step.
 type Rule = (Level, &'static str, String, &'static str);
@@ -214,7 +214,8 @@ fn rights(notes: &mut Notes, source: &Side, destination: &Side) {
     match notes.both("acls", &source.acls, &destination.acls) {
         Some((Some(theirs), Some(ours))) => {
             for acl in theirs.difference(ours) {
-                notes.add((Obstacle, "acls"), acl, "ACLs that the destination lacks", COPY);
+                let next = "set mirror.acls.include, or add them: vltava acls --add";
+                notes.add((Obstacle, "acls"), acl, "ACLs that the destination lacks", next);
             }
             for acl in ours.difference(theirs) {
                 let next = "remove those that deny or allow too much: vltava acls --remove";
@@ -233,7 +234,8 @@ fn rights(notes: &mut Notes, source: &Side, destination: &Side) {
     }
     if let Some((theirs, ours)) = notes.both("quotas", &source.quotas, &destination.quotas) {
         for quota in theirs.difference(ours) {
-            notes.add((Difference, "quotas"), quota, "quotas that the destination lacks", COPY);
+            let next = "set mirror.quotas.enable=true, or add them: vltava configs --alter";
+            notes.add((Difference, "quotas"), quota, "quotas that the destination lacks", next);
         }
         for quota in ours.difference(theirs) {
             let cause = "quotas that only the destination has";
@@ -243,7 +245,12 @@ fn rights(notes: &mut Notes, source: &Side, destination: &Side) {
     if let Some((theirs, ours)) = notes.both("users", &source.users, &destination.users) {
         for user in theirs.difference(ours) {
             let next = "add them with vltava configs --alter: no cluster tells its passwords";
-            notes.add((Obstacle, "users"), user, "users who cannot log in at the destination", next);
+            notes.add(
+                (Obstacle, "users"),
+                user,
+                "users who cannot log in at the destination",
+                next,
+            );
         }
     }
 }
@@ -277,7 +284,7 @@ fn schemas(notes: &mut Notes, theirs: &Schemas, ours: &Schemas) {
             (_, None) => "the destination lacks the version",
             _ => continue,
         };
-        let next = "vltava schemas export and import copy schemas with their ids";
+        let next = "set mirror.schemas.enable=true, and register schemas at the source alone";
         notes.add((Obstacle, "schemas"), format!("{subject} {version} (id {id})"), cause, next);
     }
 }
@@ -292,10 +299,13 @@ fn clocks(notes: &mut Notes, both: Option<(Millis, Millis)>) {
     match both.map(|(theirs, ours)| ours - theirs) {
         Some(skew) if skew.abs() > SKEW_MAX_MS => {
             let (span, side) = (units::span(skew.abs()), if skew > 0 { "ahead" } else { "behind" });
-            let cause = format!("the destination's is {span} {side}: retention and timestamps shift");
+            let cause =
+                format!("the destination's is {span} {side}: retention and timestamps shift");
             notes.add((Difference, "clocks"), "clocks", cause, next);
         }
         Some(_) => {}
-        None => notes.add((Unchecked, "clocks"), "clocks", "a cluster does not tell its time", next),
+        None => {
+            notes.add((Unchecked, "clocks"), "clocks", "a cluster does not tell its time", next)
+        }
     }
 }

@@ -134,11 +134,13 @@ async fn acls(cluster: &mut Cluster) -> Result<Option<Names>, ClientError> {
         let pattern = PatternType::from_code(resource.pattern_type).map(PatternType::spelled);
         let (kind, pattern) = (kind.unwrap_or_default(), pattern.unwrap_or_default());
         for acl in &resource.acls {
-            let allows = PermissionType::from_code(acl.permission_type).map(PermissionType::spelled);
+            let allows =
+                PermissionType::from_code(acl.permission_type).map(PermissionType::spelled);
             let operation = Operation::from_code(acl.operation).map(Operation::spelled);
             let (allows, operation) = (allows.unwrap_or_default(), operation.unwrap_or_default());
             let (user, host, name) = (&acl.principal, &acl.host, &resource.resource_name);
-            names.insert(format!("{allows} {user} at {host} {operation} {kind} {name} ({pattern})"));
+            names
+                .insert(format!("{allows} {user} at {host} {operation} {kind} {name} ({pattern})"));
         }
     }
     Ok(Some(names))
@@ -166,7 +168,8 @@ async fn users(cluster: &mut Cluster) -> Result<Names, ClientError> {
     ClientError::check(answer.error_code, answer.error_message)?;
     let mut names = Names::new();
     for user in &answer.results {
-        let known = user.credential_infos.iter().filter_map(|one| Mechanism::from_id(one.mechanism));
+        let known =
+            user.credential_infos.iter().filter_map(|one| Mechanism::from_id(one.mechanism));
         names.extend(known.map(|mechanism| format!("{} ({})", user.user, mechanism.name())));
     }
     Ok(names)

@@ -203,6 +203,10 @@ fn chosen(parsed: &Parsed, all: Vec<Described>) -> Result<Vec<Described>, Failur
     Ok(chosen)
 }
 
+async fn copier(cluster: &mut Cluster, link: &str) -> report::Copier {
+    mirrors::copier_status(cluster, link).await.map_err(|error| error.to_string())
+}
+
 async fn show(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     let links = match parsed.value("mirror") {
         Some(name) => vec![link(cluster, name).await?],
@@ -217,8 +221,9 @@ async fn show(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     let (mut json, mut texts) = (Vec::new(), Vec::new());
     for link in &links {
         let own: Vec<_> = topics.iter().filter(|one| one.mirror.link == link.name).collect();
-        json.push(report::json(link, &own));
-        texts.push(report::text(link, &own));
+        let copier = copier(cluster, &link.name).await;
+        json.push(report::json(link, &copier, &own));
+        texts.push(report::text(link, &copier, &own));
     }
     print(parsed, &json!({"mirrors": json}), &texts.join("\n"));
     Ok(0)

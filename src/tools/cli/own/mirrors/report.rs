@@ -6,12 +6,16 @@ use serde_json::{Value, json};
 
 use crate::cli::own::units;
 use crate::cli::tool;
+use crate::client::mirrors::copier::CopierStatus;
 use crate::client::mirrors::link::{BOOTSTRAP, Link, is_secret};
 use crate::client::mirrors::state::{Described, Phase, State, Status};
 use crate::types::Millis;
 
 /// A partition that has not had all records of its source for so long lags.
 pub(in crate::cli::own) const LAGGING_MS: Millis = 60_000;
+
+/// The state of a link's copier, or the reason why it is unknown.
+pub(super) type Copier = Result<CopierStatus, String>;
 
 /// A table without blanks at the ends of its lines.
 pub(super) fn columns(heads: &[&str], rows: &[Vec<String>]) -> String {
@@ -61,12 +65,42 @@ fn settings(link: &Link) -> BTreeMap<&str, Option<&str>> {
     all.map(|(key, value)| (key.as_str(), (!is_secret(key)).then_some(value.as_str()))).collect()
 }
 
+/// The copier's last rounds, below a heading.
+pub(super) fn copier_text(copier: &Copier) -> String {
+    let lines = match copier {
+        Ok(status) => status.to_string(),
+        Err(why) => format!("unknown: {why}"),
+    };
+    let lines: Vec<_> = lines.lines().map(|line| format!("  {line}\n")).collect();
+    format!("copier\n{}", lines.concat())
+}
+
+fn copier_json(copier: &Copier) -> Value {
+    let status = match copier {
+        Ok(status) => status,
+        Err(why) => return json!({"error": why}),
+    };
+    let mut parts = BTreeMap::new();
+    for (part, it) in &status.parts {
+        let outcome = json!({
+            "at": it.at,
+            "seen": it.seen,
+            "copied": it.copied,
+            "skipped": it.skipped,
+            "problem": it.problem,
+        });
+        parts.insert(part.name(), outcome);
+    }
+    json!({"owner": status.owner, "parts": parts})
+}
+
 /// A link with its topics.
-pub(super) fn text(link: &Link, topics: &[&Described]) -> String {
+pub(super) fn text(link: &Link, copier: &Copier, topics: &[&Described]) -> String {
     let mut text = format!("cluster mirror {}\n", link.name);
     for (key, value) in settings(link) {
         text.push_str(&format!("  {key}={}\n", value.unwrap_or("(hidden)")));
     }
+    text.push_str(&copier_text(copier));
     let mut rows = Vec::new();
     for Described { topic, mirror, partitions } in topics.iter().copied() {
         rows.extend(partitions.iter().map(|status| {
@@ -107,7 +141,7 @@ pub(super) fn text(link: &Link, topics: &[&Described]) -> String {
 }
 
 /// The same for programs.
-pub(super) fn json(link: &Link, topics: &[&Described]) -> Value {
+pub(super) fn json(link: &Link, copier: &Copier, topics: &[&Described]) -> Value {
     let topic = |Described { topic, mirror, partitions }: &Described| {
         let partition = |status: &Status| {
             json!({
@@ -132,7 +166,7 @@ pub(super) fn json(link: &Link, topics: &[&Described]) -> Value {
         })
     };
     let topics: Vec<_> = topics.iter().copied().map(topic).collect();
-    json!({"name": link.name, "settings": settings(link), "topics": topics})
+    json!({"name": link.name, "settings": settings(link), "copier": copier_json(copier), "topics": topics})
 }
 
 /// A line about a topic's first failed partition, or else about the one that lags most. None if all is well.

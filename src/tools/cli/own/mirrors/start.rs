@@ -56,7 +56,8 @@ pub(super) async fn start(
     text.extend(skipped.iter().map(|topic| format!("{topic} is mirrored already\n")));
     text.extend(started.iter().map(|topic| format!("started {topic}\n")));
     let truncated = is_allowed && !cuts.is_empty();
-    let json = json!({"started": started, "skipped": skipped, "truncated": truncated, "cuts": cuts});
+    let json =
+        json!({"started": started, "skipped": skipped, "truncated": truncated, "cuts": cuts});
     print(parsed, &json, &text);
     Ok(if started.len() == topics.len() { 0 } else { FAILED })
 }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::{PAUSE, change_each, chosen, loss, print};
+use super::{PAUSE, change_each, chosen, loss, print, report};
 use crate::cli::argparse::Parsed;
 use crate::cli::complain;
 use crate::cli::own::command::{self, FAILED, Failure};
@@ -35,9 +35,10 @@ pub(super) async fn stop(
             Action::Stop => "; --resume calls it off, --stop --now gives up the rest",
             _ => "",
         };
+        // A stop in order also waits for the copier's last round.
+        let why = loss::waits(&waiting) + &report::copier_text(&super::copier(cluster, name).await);
         return Err(Failure::new(format!(
-            "not all topics are writable after {seconds} s:\n{}the stop goes on: this command waits again{ways}",
-            loss::waits(&waiting)
+            "not all topics are writable after {seconds} s:\n{why}the stop goes on: this command waits again{ways}"
         )));
     }
     Ok(if stopped.len() == topics.len() { 0 } else { FAILED })

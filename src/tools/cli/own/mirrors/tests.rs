@@ -96,7 +96,10 @@ fn a_description_has_states_and_no_secrets() {
     assert_eq!(report::trouble(&topic).as_deref(), Some("t-0 from east is 90 s behind"));
     topic.partitions[0].stored.failure = Some("Made anew.".to_owned());
     assert_eq!(report::trouble(&topic).as_deref(), Some("t-0 from east has failed: Made anew."));
-    let (text, json) = (report::text(&link, &[&topic]), report::json(&link, &[&topic]));
+    let copier: report::Copier = Err("no answer".to_owned());
+    let (text, json) =
+        (report::text(&link, &copier, &[&topic]), report::json(&link, &copier, &[&topic]));
+    assert!(text.contains("copier\n  unknown: no answer\n"), "{text}");
     assert!(text.ends_with("FAILED  Made anew.\n"), "{text}");
     assert_eq!(json["topics"][0]["partitions"][0]["lag"], 0);
     assert!(!format!("{text}{json}").contains("hush"));
