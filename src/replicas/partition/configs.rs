@@ -7,6 +7,7 @@ use super::manager_actor::PartitionManager;
 use super::replica::Replica;
 use super::settings::ReplicaSettings;
 use crate::config::Config;
+use crate::healer::journal;
 use crate::metadata::{Image, mirrors, own_settings};
 
 impl PartitionManager {
@@ -22,14 +23,21 @@ impl PartitionManager {
         {
             self.settings.warn_of_missing_tier(topic);
         }
-        ReplicaSettings { is_mirrored: mirrors::is_mirrored(image, topic), ..settings }
+        let mirrored_ends = mirrors::mirrored_ends(image, topic).map(Arc::new);
+        ReplicaSettings {
+            is_mirrored: mirrors::is_mirrored(image, topic),
+            mirrored_ends,
+            ..settings
+        }
     }
 
     /// Gives the replicas their new settings. There are few configurations beside topics, and they rarely change, so
     /// all are compared.
     pub(super) fn apply_configs(&mut self, before: &Image, image: &Image) {
         let config = self.spec.config.load_full();
-        let broker_changed = !Arc::ptr_eq(&config, &self.config);
+        // The healer writes its journal every few seconds while it works, and no log depends on that.
+        let broker_changed =
+            !Arc::ptr_eq(&config, &self.config) && !journal::is_only_change(&self.config, &config);
         let same_mirrors = image.configs.copies().ptr_eq(before.configs.copies());
         if !broker_changed && same_mirrors && image.configs.is_same(&before.configs) {
             return;
