@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use crate::tidy::{crates, modules};
 
-const PAGES: [&str; 21] = [
+const PAGES: [&str; 23] = [
     "README.md",
     "CONTRIBUTING.md",
     "ARCHITECTURE.md",
@@ -20,9 +20,11 @@ const PAGES: [&str; 21] = [
     "docs/install.md",
     "docs/metrics.md",
     "docs/mirror-copier.md",
+    "docs/mirrors.md",
     "docs/operations.md",
     "docs/performance.md",
     "docs/queues.md",
+    "docs/regions.md",
     "docs/schemas.md",
     "docs/security.md",
     "docs/takeover.md",

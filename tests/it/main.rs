@@ -8,6 +8,7 @@ mod encryption;
 mod failover;
 mod live;
 mod mirror_copier;
+mod mirror_tools;
 mod mirrors;
 mod operations;
 mod producing;

@@ -35,7 +35,7 @@ pub fn attach(tags: &mut UnknownTags, software: &str, serves_diskless: bool) {
 /// The tagged fields that mark a registration as Vltava's.
 pub fn mark() -> UnknownTags {
     let mut tags = UnknownTags::default();
-    attach(&mut tags, SOFTWARE);
+    attach(&mut tags, SOFTWARE, false);
     tags
 }
 

@@ -21,7 +21,7 @@ fn header(sequence: i32) -> BatchHeader {
 #[test]
 fn a_gap_begins_at_the_first_lost_batch_and_does_not_last_for_ever() {
     let (mut gaps, id, now) =
-        (Gaps::default(), TopicIdPartition::new(Uuid::ONE, 0), Instant::now());
+        (Gaps::default(), TopicIdPartition { topic_id: Uuid::ONE, partition: 0 }, Instant::now());
     gaps.lose((id, 0), &header(1), now);
     gaps.lose((id, 0), &header(i32::MAX), now);
     assert!(!gaps.admit((id, 0), &header(0), now));
