@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use crate::tidy::{crates, modules};
 
-const PAGES: [&str; 22] = [
+const PAGES: [&str; 23] = [
     "README.md",
     "CONTRIBUTING.md",
     "ARCHITECTURE.md",
@@ -19,6 +19,7 @@ const PAGES: [&str; 22] = [
     "docs/http.md",
     "docs/install.md",
     "docs/metrics.md",
+    "docs/mirror-copier.md",
     "docs/mirrors.md",
     "docs/operations.md",
     "docs/performance.md",

@@ -89,13 +89,15 @@ pub(in crate::api) fn session(
             Principal::new(&principal.r#type, &principal.name)
                 .by_token(principal.token_authenticated),
         ),
-        software: Default::default(),
+        // The broker's: the envelope does not name that of the client.
+        software: call.session.software.clone(),
         software_mark: Default::default(),
         by_follower: Default::default(),
         client_id: Default::default(),
         // Not used: the throttle time is in the response, and the client's broker applies it.
         mute: Default::default(),
         is_long: Default::default(),
+        collected: Default::default(),
         alive: Arc::default(),
         misdirected: Some(Arc::default()),
         successor: Default::default(),
