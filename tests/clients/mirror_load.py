@@ -142,6 +142,8 @@ class Reader(Load):
             "isolation.level": "read_committed",
             "auto.offset.reset": "error" if self.has_offsets else "earliest",
             "auto.commit.interval.ms": 1000,
+            # While it closes, librdkafka would store the offsets of markers behind records that nobody has read.
+            "enable.auto.offset.store": False,
             "fetch.wait.max.ms": 100,
         }
         consumer = Consumer(client(self.address, **settings))
@@ -152,6 +154,7 @@ class Reader(Load):
             if (error := message.error()) is None:
                 assert not message.value().startswith(ABORTED), f"group {self.group} reads {record_of(message)}"
                 self.seen.append(record_of(message))
+                consumer.store_offsets(message)
             else:
                 is_lost = error.code() == KafkaError._AUTO_OFFSET_RESET
                 assert not is_lost, f"group {self.group} should go on at a committed offset: {error}"
