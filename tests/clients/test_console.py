@@ -376,6 +376,8 @@ def test_a_mirror_is_paused_and_failed_over(tmp_path: Path, node: Node, browser:
     try:
         assert west.process.stdout
         browser.url = str(west.process.stdout.readline()).split(": ")[1].strip()
+        # Those of earlier tests.
+        browser.complaints()
         settings = tmp_path / "east.properties"
         settings.write_text(f"bootstrap.servers={node.address}\n")
         for action in (["--create", "--mirror-config", str(settings)], ["--start", "--topics", "orders-0000"]):

@@ -13,11 +13,12 @@ export const events = new EventTarget();
 
 /** Asks the console. Numbers beyond 2^53 are BigInts in both directions. Throws an error with the text for the reader, and the code. */
 export async function call(name, body = {}) {
+  const sent = token;
   let response;
   try {
     response = await fetch(`./api/${name}`, {
       method: "POST",
-      headers: { "Content-Type": "application/json", "X-Console-Token": token },
+      headers: { "Content-Type": "application/json", "X-Console-Token": sent },
       body: stringify(body),
     });
   } catch {
@@ -28,7 +29,8 @@ export async function call(name, body = {}) {
   const isJson = response.headers.get("Content-Type")?.startsWith("application/json");
   const answer = isJson ? parse(text) : { message: text };
   if (response.ok) return answer;
-  if (answer.error === "LOGIN" && name !== "login") events.dispatchEvent(new Event("login"));
+  // A late refusal of an earlier session does not end the present one.
+  if (answer.error === "LOGIN" && name !== "login" && sent === token) events.dispatchEvent(new Event("login"));
   const error = new Error(answer.message || answer.error);
   error.code = answer.error;
   throw error;

@@ -36,7 +36,8 @@ function header(current) {
 
 async function logOut() {
   await call("logout").catch((error) => note(error.message));
-  askForLogin();
+  // A refused call may have shown the form already, and somebody may be typing in it.
+  if (known.token) askForLogin();
 }
 
 /** Ends the page that is shown, with its dialogs: they would act on something that is no longer in sight. */
