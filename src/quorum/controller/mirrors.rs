@@ -239,9 +239,10 @@ fn decide_partition(
         set_stored(id, partition, &stored),
         (MetadataRecord::Partition(record), version.partition_record_version()),
     ];
-    // After an unclean election or a power failure, the leader may lack records that the source has confirmed.
+    // After an unclean election or a power failure, the leader may lack records that the source has confirmed. If it
+    // has more, a producer is still at work there.
     let end = |stored: &Stored| stored.stop.as_ref().map(|stop| stop.at.offset);
-    if mirror.is_in_order && end(&stored) < end(&mirrors::stored(image, id, partition)) {
+    if mirror.is_in_order && end(&stored) != end(&mirrors::stored(image, id, partition)) {
         records.push(set_mirror(id, &Mirror { is_in_order: false, ..mirror }));
     }
     Ok(records)

@@ -419,7 +419,7 @@ fn carry_out(
     now: Millis,
 ) -> Result<Position, Error> {
     let (truncations, repairs) = (log.truncations(), log.repair_offset().is_some());
-    let truncates = task.truncates() && !repairs;
+    let (truncates, committed) = (task.truncates() && !repairs, log.view().high_watermark());
     // The first task, and the next one after an error: the directory may not know of the last truncation.
     let is_first = matches!(task, Task::Locate);
     let done = match follower_log::carry_out(log, task, leader_epoch, now) {
@@ -430,6 +430,9 @@ fn carry_out(
         replica.repaired(done.is_ok());
     }
     let noted = match is_first || log.truncations() != truncations {
+        true if log.view().high_watermark() < committed => {
+            logs.cut(replica.log_dir(), &replica.name, log.offsets())
+        }
         true => logs.truncated(replica.log_dir(), &replica.name, log.offsets()),
         false => Ok(()),
     };

@@ -320,6 +320,25 @@ impl LogManager {
         })
     }
 
+    /// As [`LogManager::truncated`], for a cut that may have taken committed records. The next start must not take
+    /// the records in their place for committed.
+    pub fn cut(
+        &self,
+        log_dir: usize,
+        at: &TopicPartition,
+        offsets: LogOffsets,
+    ) -> Result<(), Error> {
+        self.truncated(log_dir, at, offsets)?;
+        let Some(dir) = self.dirs.get(log_dir) else { return Ok(()) };
+        let mut checkpointed = dir.checkpointed.lock();
+        if offsets.high_watermark < checkpointed.known(at).high_watermark {
+            checkpointed.note(at, offsets);
+        }
+        let is_lowered = checkpointed.overstates(checkpoint::HIGH_WATERMARKS, at);
+        drop(checkpointed);
+        if is_lowered { self.write_checkpoint_of(dir, checkpoint::HIGH_WATERMARKS) } else { Ok(()) }
+    }
+
     /// Sets a log's offsets, and marks it as closed.
     pub fn closed(&self, log_dir: usize, at: &TopicPartition, offsets: LogOffsets) {
         if let Some(dir) = self.dirs.get(log_dir) {

@@ -341,8 +341,7 @@ impl Handler<WithLog> for PartitionActor {
             State::Failed(code) => work(Err(*code)),
             State::AtRest => work(Err(ErrorCode::NotLeaderOrFollower)),
         }
-        self.publish_mirrored(ctx);
-        self.check_log(ctx);
+        self.after_work(ctx);
     }
 }
 
@@ -366,11 +365,17 @@ impl Handler<Exchange> for PartitionActor {
             ctx.notify(Exchange(work));
             return;
         }
-        Self::alone(ctx, |actor, ctx| actor.exchange(work, Self::check_log, ctx));
+        Self::alone(ctx, |actor, ctx| actor.exchange(work, Self::after_work, ctx));
     }
 }
 
 impl PartitionActor {
+    /// Follows what other code has done to the log.
+    fn after_work(&mut self, ctx: &mut Context<Self>) {
+        self.publish_mirrored(ctx);
+        self.check_log(ctx);
+    }
+
     /// Runs `work` before anything else. After a handler calls `ctx.wait`, one spawned future may still run; it could
     /// open the log again that the handler has taken.
     pub(super) fn alone(

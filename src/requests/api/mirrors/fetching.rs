@@ -358,7 +358,7 @@ impl Fetcher {
             slot.job.led.replica.traffic().mirrored(records.len());
             let offsets = (end, start, source_end);
             let work = move |led: &Led, log: &mut Log| append(led, log, offsets, &records, now);
-            slot.end = Some(slot.job.led.with_log(work).await?);
+            slot.end = Some(slot.job.led.appending(work).await?);
         }
         (slot.source_start, slot.source_end) = (start, Some(source_end));
         Ok(slot.end != Some(end))

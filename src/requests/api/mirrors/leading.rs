@@ -150,6 +150,15 @@ impl Led {
         self.replica.with_log_aside(checked).await?
     }
 
+    /// The same for work that appends. It waits for the disk only if the topic asks for syncs.
+    pub(super) async fn appending<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Self, &mut Log) -> Result<T, Halt> + Send + 'static,
+    ) -> Result<T, Halt> {
+        let is_synced = self.replica.settings().log.syncs_records();
+        if is_synced { self.with_log_aside(work).await } else { self.with_log(work).await }
+    }
+
     /// Lets the log end at `offset`. Behind its end, it begins anew there. The work goes on in the next leader epoch.
     pub(super) async fn move_end(&self, context: &Context, offset: Offset) -> Halt {
         let (logs, now) = (context.logs.clone(), context.clock.now());
@@ -159,7 +168,7 @@ impl Led {
             // If another epoch has begun meanwhile, followers may have named their former ends in it.
             led.progress.lock().cut_in = Some(log.view().leadership().1);
             if let Some(logs) = logs {
-                logs.truncated(led.replica.log_dir(), &led.replica.name, log.offsets())?;
+                logs.cut(led.replica.log_dir(), &led.replica.name, log.offsets())?;
             }
             Ok(())
         });

@@ -86,7 +86,7 @@ async fn align(context: &Context, led: &Led, keep: Point) -> Result<Halt, Halt> 
 /// Stores the place of the stop, then writes its markers, then reports that they are committed.
 async fn seal(context: &Context, led: &Led) -> Result<Halt, Halt> {
     let now = context.clock.now();
-    let stop = led.with_log(move |led, log| write_markers(led, log, now)).await?;
+    let stop = led.appending(move |led, log| write_markers(led, log, now)).await?;
     // Else a power failure could bring the source's producers back, in a topic that accepts writes.
     led.with_log_aside(move |_, log| {
         log.flush(log.log_end_offset(), now)?;
@@ -117,6 +117,10 @@ fn write_markers(led: &Led, log: &mut Log, now: Millis) -> Result<Stop, Halt> {
     }
     if !appends.is_empty() {
         log.append_as_leader(&mut appends, led.leader_epoch, now)?;
+        if log.is_flush_due(now) {
+            // Before they can be committed: a leader that has lost them would write others in their place.
+            log.flush(log.log_end_offset(), now)?;
+        }
     }
     Err(Halt::Problem(match appends.into_iter().find_map(|append| append.result?.err()) {
         Some(error) => error.text().to_owned(),

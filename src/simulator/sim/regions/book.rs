@@ -80,9 +80,10 @@ impl Book {
 
     /// A stop in order was asked for at `asked_at`. The source has confirmed its ends later than that, and later than
     /// any batch that has arrived was made. All that was acknowledged until then must have arrived too.
-    pub(super) fn check_order(&self, stops: &[Stop], asked_at: Instant) {
+    /// Without `is_in_order` the stop itself has told that producers went on, and only `asked_at` counts.
+    pub(super) fn check_order(&self, stops: &[Stop], asked_at: Instant, is_in_order: bool) {
         let has_arrived = |place: &Place| place.1 < stops[place.0 as usize].at.offset;
-        let arrived = self.entries.iter().filter(|(place, _)| has_arrived(place));
+        let arrived = self.entries.iter().filter(|(place, _)| is_in_order && has_arrived(place));
         let until = arrived.map(|(_, entry)| entry.batch.made_at).fold(asked_at, Ord::max);
         let mut lost = self.entries.iter().filter(|(place, _)| !has_arrived(place));
         if let Some(((partition, offset), _)) = lost.find(|(_, it)| it.acknowledged_at < until) {
@@ -173,7 +174,7 @@ mod tests {
                 let batch = book.draft(7, 1);
                 book.enter((partition, 0), batch, Fate::Visible, Instant::now());
             }
-            book.check_order(&ends.map(|end| stop(end, Vec::new())), asked_at);
+            book.check_order(&ends.map(|end| stop(end, Vec::new())), asked_at, true);
             assert_eq!(diary.has_findings(), is_wrong, "{ends:?}");
         }
     }

@@ -124,6 +124,12 @@ impl Regions {
         mirrors::mirror_of(image, id).map(|mirror| mirror.phase)
     }
 
+    /// Whether the destination's mirror says that its stop has lost nothing.
+    pub(super) fn is_in_order(&self) -> bool {
+        let both = self.image(&self.destination).zip(self.topic_id(&self.destination));
+        both.and_then(|(image, id)| mirrors::mirror_of(image, id)).is_some_and(|it| it.is_in_order)
+    }
+
     /// The states of its partitions; none without the topic.
     pub(super) fn stored(&self) -> Vec<Stored> {
         let both = self.image(&self.destination).zip(self.topic_id(&self.destination));

@@ -113,6 +113,7 @@ impl Regions {
         self.reach("the end of the producers", None, 0, have_ended).await?;
         self.reach("the same ends on all replicas", None, 0, Self::is_level).await?;
         self.compare_bytes();
+        self.heal();
         self.read_back(&self.source).await?;
         self.read_back(&self.destination).await
     }
@@ -177,7 +178,7 @@ impl Regions {
         self.destination.diary.note(format!("the mirror has stopped: {stops:?}"));
         self.common_ends = stops.iter().map(|stop| stop.at.offset).collect();
         if let Some(asked_at) = asked_at {
-            self.book.borrow().check_order(&stops, asked_at);
+            self.book.borrow().check_order(&stops, asked_at, self.is_in_order());
         }
         // The stop must outlast a failure just after it.
         self.upset(self.stretch.min(2)).await?;
@@ -188,6 +189,7 @@ impl Regions {
             self.book.borrow_mut().apply(partition, stop);
         }
         self.look()?;
+        self.heal();
         self.read_back(&self.destination).await?;
         std::mem::swap(&mut self.source, &mut self.destination);
         self.is_source_dead = false;

@@ -232,6 +232,23 @@ fn truncate_compacted(is_full: bool) {
 }
 
 #[test]
+fn records_behind_a_cut_of_committed_ones_are_not_committed() {
+    let files = MemoryFiles::new();
+    let first = manager(&files);
+    let mut log = open_in(&first, 0, 0);
+    for _ in 0..10 {
+        append(&mut log, batch(1, 10, NOW)).unwrap();
+    }
+    log.advance(10, || ());
+    let at = log.topic_partition().clone();
+    first.note(0, &at, || log.offsets());
+    first.write_checkpoints();
+    log.truncate_to(5, NOW).unwrap();
+    first.cut(0, &at, log.offsets()).unwrap();
+    assert_eq!(manager(&files.after_kill()).high_watermark_at_rest(0, &at), Some(5));
+}
+
+#[test]
 fn interrupted_compactions_are_finished_or_undone() {
     let files = memory();
     let mut log = open(&files, small());
