@@ -13,6 +13,7 @@ use crate::registry::records::{self, Key, version_value};
 use crate::registry::request::Request;
 use crate::registry::state::State;
 use crate::registry::{json, names};
+use crate::schema::TEXT_BYTES_MAX;
 
 /// Whether `state` lacks the version. The error names the conflict that keeps it out.
 fn lacks(state: &State, version: &Version) -> Result<bool, String> {
@@ -22,6 +23,12 @@ fn lacks(state: &State, version: &Version) -> Result<bool, String> {
     };
     if state.with_id(id).iter().any(is_rival) {
         return Err(format!("Conflict: the id {id} belongs to another schema here"));
+    }
+    // A record may name its own guid, by which consumers find a schema as well.
+    let is_known = || state.version(&version.subject, number, true).is_some();
+    let namesake = state.with_guid(&version.guid).first();
+    if namesake.is_some_and(|other| other.content.text != version.content.text) && !is_known() {
+        return Err(format!("Conflict: the guid of id {id} belongs to another schema here"));
     }
     match state.version(&version.subject, number, true).map(|known| known.id) {
         Some(known) if known != id => {
@@ -70,6 +77,9 @@ pub(super) fn store(call: &mut Call<'_>) -> Result<Value, Fault> {
     let version = records::read_version((&subject, number), &body, 0)?;
     if number < 1 || !(0..=IMPORTED_ID_MAX).contains(&version.id) {
         return Err(Fault::not_permitted("The id or the number of the version is out of range"));
+    }
+    if version.content.text.len() >= TEXT_BYTES_MAX {
+        return Err(Fault::too_large(format!("it must have fewer than {TEXT_BYTES_MAX} bytes")));
     }
     for reference in &version.content.references {
         let used = reference.subject_from(&subject);

@@ -1,5 +1,7 @@
 //! Versions that one registry takes from another.
 
+use serde_json::json;
+
 use super::{Registry, record, referring};
 
 #[test]
@@ -25,4 +27,15 @@ fn copies_keep_their_ids_and_replace_nothing() {
     // The writer decides by its own state.
     let first = source.state.copies_for(&Registry::default().state).next().unwrap().1;
     assert_eq!(here.send(&first.unwrap().unwrap())["error_code"], 409);
+}
+
+#[test]
+fn a_copy_takes_no_guid_of_another_schema() {
+    let mut here = Registry::default();
+    let copy = |id: i32, schema: &str| {
+        let md5 = "AAAAAAAAAAAAAAAAAAAAAA==";
+        json!({"subject": "a", "version": id, "id": id, "md5": md5, "schema": schema})
+    };
+    assert_eq!(here.with("PUT /copies", &copy(1, "\"int\""))["id"], 1);
+    assert_eq!(here.with("PUT /copies", &copy(2, "\"long\""))["error_code"], 409);
 }

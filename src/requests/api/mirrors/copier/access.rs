@@ -14,8 +14,11 @@ use crate::wire::messages::describe_client_quotas::DescribeClientQuotasRequest;
 /// The value of a filter's field that matches all ACLs.
 const ANY: i8 = 1;
 const DENY: i8 = 2;
+/// The most comparisons of grants with denials in a round.
+const PAIRS_MAX: usize = 10_000_000;
 
-async fn missing_acls(round: &mut Round<'_>) -> Result<Vec<Acl>, ClientError> {
+/// The source's ACLs that are not here: those to copy, and the denials that the filter leaves out.
+async fn missing_acls(round: &mut Round<'_>) -> Result<(Vec<Acl>, Vec<Acl>), ClientError> {
     let request = DescribeAclsRequest {
         resource_type_filter: ANY,
         resource_name_filter: None,
@@ -28,8 +31,8 @@ async fn missing_acls(round: &mut Round<'_>) -> Result<Vec<Acl>, ClientError> {
     };
     let response = round.source.ask(&request).await?;
     ClientError::check(response.error_code, response.error_message)?;
-    let (image, filter, mut missing) =
-        (round.context.image(), round.link.filter("acls"), Vec::new());
+    let (image, filter) = (round.context.image(), round.link.filter("acls"));
+    let (mut missing, mut left_out) = (Vec::new(), Vec::new());
     for resource in response.resources {
         for entry in resource.acls {
             let acl = Acl {
@@ -44,21 +47,35 @@ async fn missing_acls(round: &mut Round<'_>) -> Result<Vec<Acl>, ClientError> {
             if machine::is_acl_wanted(&acl, &filter) {
                 round.outcome.seen += 1;
                 missing.extend((!image.acls.contains(&acl)).then_some(acl));
+            } else if acl.permission_type == DENY && !image.acls.contains(&acl) {
+                left_out.push(acl);
             }
         }
     }
-    Ok(missing)
+    Ok((missing, left_out))
 }
 
 pub(super) async fn copy_acls(round: &mut Round<'_>) -> Ended {
-    let missing = missing_acls(round).await.map_err(at_source)?;
-    let (denials, grants): (Vec<_>, Vec<_>) =
+    let (missing, left_out) = missing_acls(round).await.map_err(at_source)?;
+    let (denials, mut grants): (Vec<_>, Vec<_>) =
         missing.into_iter().partition(|acl| acl.permission_type == DENY);
     // A grant without the denial that narrows it would allow more than the source does.
     create_acls(round, &denials).await?;
     if round.outcome.problem.is_some() {
         return Ok(());
     }
+    if grants.len().saturating_mul(left_out.len()) > PAIRS_MAX {
+        return Err("The filter leaves out too many denials of the source.".to_owned());
+    }
+    grants.retain(|grant| {
+        let denial = left_out.iter().find(|denial| machine::narrows(denial, grant));
+        if let Some(denial) = denial {
+            let name = &denial.resource_name;
+            let why = format!("The filter leaves out the denial on '{name}' that narrows it.");
+            round.fail(&grant.resource_name, why);
+        }
+        denial.is_none()
+    });
     create_acls(round, &grants).await
 }
 

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::coordinators::{self, Listed, Offsets, Wanted};
-use super::machine::{self, Arrived, Written};
+use super::machine::{self, Arrived, Ceiling, Written};
 use super::{BATCH, Ended, Mirrored, Occasion, Round, at_home, at_source};
 use crate::api::context::Context;
 use crate::api::mirrors::leading;
@@ -48,18 +48,24 @@ fn by_name(topics: &[Mirrored]) -> BTreeMap<&str, &Mirrored> {
     topics.iter().map(|one| (&*one.0.name, one)).collect()
 }
 
+/// The generation of the mirror that has `place`.
+fn generation(topics: &BTreeMap<&str, &Mirrored>, place: &TopicPartition) -> i64 {
+    topics.get(place.topic.as_str()).map_or(-1, |topic| topic.1.generation)
+}
+
 /// The offsets behind which no group may be: those of cuts, and of stops at once.
-fn ceilings(image: &Image, topics: &[Mirrored]) -> BTreeMap<TopicPartition, Offset> {
+fn ceilings(image: &Image, topics: &[Mirrored]) -> BTreeMap<TopicPartition, Ceiling> {
     let mut ceilings = BTreeMap::new();
     for (topic, mirror) in topics {
         let is_sealing = mirror.phase == Phase::Sealing;
         if !is_sealing && !awaits_rewind(image, topic) {
             continue;
         }
-        for (place, stored) in aligned(image, topic) {
+        for (number, stored) in mirrors::all_stored(image, topic) {
+            // A stop at once may come before the cut, or while only some replicas have made it.
+            let cut = mirrors::cut(image, topic.id, number).filter(|_| stored.keep.is_none());
             let stop = stored.stop.filter(|_| is_sealing).map(|stop| stop.at.offset);
-            let cut = mirrors::cut(image, topic.id, place.partition);
-            ceilings.extend(stop.into_iter().chain(cut).min().map(|offset| (place, offset)));
+            ceilings.insert(TopicPartition::new(&*topic.name, number), Ceiling { stop, cut });
         }
     }
     ceilings
@@ -71,6 +77,7 @@ pub(super) async fn rewind(
     link: &Link,
     here: &mut Cluster,
     topics: &[Mirrored],
+    written: &Written,
 ) -> Ended {
     let (image, filter, mut listed) = (context.image(), link.filter("groups"), Listed::new());
     let (ceilings, known) = (ceilings(&image, topics), by_name(topics));
@@ -85,7 +92,9 @@ pub(super) async fn rewind(
             for (group, ours) in coordinators::read(here, some, wanted).await.map_err(at_home)? {
                 let mut changes = Offsets::new();
                 for (place, one) in ours.iter().flatten() {
-                    let back = ceilings.get(place).and_then(|end| machine::rewound(one, *end));
+                    let Some(ceiling) = ceilings.get(place) else { continue };
+                    let copy = written.get(&group, place, generation(&known, place));
+                    let back = machine::rewound(one, copy == Some(one.offset), *ceiling);
                     changes.extend(back.map(|back| (place.clone(), back)));
                 }
                 keep_current(context, &known, &mut changes);
@@ -164,7 +173,7 @@ pub(super) async fn copy(round: &mut Round<'_>, all: &[Mirrored], written: &mut 
         return Ok(());
     }
     if round.occasion != Occasion::FailOver
-        && let Err(why) = rewind(round.context, round.link, &mut round.here, all).await
+        && let Err(why) = rewind(round.context, round.link, &mut round.here, all, written).await
     {
         round.outcome.problem = Some(why);
     }
@@ -228,11 +237,12 @@ async fn copy_some(
         for (place, one) in theirs.remove(&group).unwrap_or_default() {
             let Some(arrived) = scope.arrived.get(&place) else { continue };
             let ours = ours.get(&place).map(|it| it.offset);
-            let is_copy = written.get(&group, &place) == ours;
+            let generation = generation(&scope.topics, &place);
+            let is_copy = written.get(&group, &place, generation) == ours;
             if let Some(next) = machine::offset_to_commit(&one, ours, is_copy, *arrived) {
                 changes.insert(place, next);
             } else if ours == Some(one.offset) {
-                written.set(&group, &place, one.offset);
+                written.set(&group, &place, generation, one.offset);
             }
         }
         keep_current(round.context, &scope.topics, &mut changes);
@@ -241,7 +251,9 @@ async fn copy_some(
         }
         match coordinators::write(&mut round.here, (wanted.kind, &group), &changes).await {
             Ok(true) => {
-                changes.iter().for_each(|(place, one)| written.set(&group, place, one.offset));
+                for (place, one) in &changes {
+                    written.set(&group, place, generation(&scope.topics, place), one.offset);
+                }
                 round.outcome.copied += 1;
             }
             Ok(false) => round.outcome.skipped += 1,

@@ -35,6 +35,10 @@ pub(super) const PORTABLE: [&str; 20] = [
 ];
 /// The resource types of topics, groups and transactional ids. Rights on a cluster are not for another one.
 const ACL_TYPES: [i8; 3] = [2, 3, 5];
+const PREFIXED: i8 = 4;
+/// The operation that stands for all, and those that others imply: Describe and DescribeConfigs.
+const ALL: i8 = 2;
+const IMPLIED: [i8; 2] = [8, 10];
 const WRITTEN_MAX: usize = 500_000;
 
 /// The part of a partition that has arrived for good.
@@ -65,32 +69,51 @@ pub(super) fn offset_to_commit(
     Some(Committed { offset, leader_epoch, metadata: theirs.metadata.clone() })
 }
 
-/// The offset that replaces one behind `end`, where the log has other records than the group has read.
-pub(super) fn rewound(ours: &Committed, end: Offset) -> Option<Committed> {
+/// The places behind which a log has other records than a group may have read.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Ceiling {
+    pub(super) stop: Option<Offset>,
+    pub(super) cut: Option<Offset>,
+}
+
+/// The offset that replaces one behind `ceiling`. A copy is of the records after the cut, so only a stop moves it.
+pub(super) fn rewound(ours: &Committed, is_copy: bool, ceiling: Ceiling) -> Option<Committed> {
+    let end = ceiling.stop.into_iter().chain(ceiling.cut.filter(|_| !is_copy)).min()?;
     (ours.offset > end).then(|| Committed { offset: end, leader_epoch: NONE, ..ours.clone() })
 }
 
-/// The offsets here that are known to be the source's, by a hash of group and partition.
+/// The offsets here that are known to be the source's, by a hash of group, partition and the mirror's generation.
 #[derive(Default)]
 pub(super) struct Written(BTreeMap<u64, Offset>);
 
 impl Written {
-    fn key(group: &str, place: &TopicPartition) -> u64 {
+    fn key(group: &str, place: &TopicPartition, generation: i64) -> u64 {
         let mut hasher = DefaultHasher::new();
-        (group, place).hash(&mut hasher);
+        (group, place, generation).hash(&mut hasher);
         hasher.finish()
     }
 
-    pub(super) fn get(&self, group: &str, place: &TopicPartition) -> Option<Offset> {
-        self.0.get(&Self::key(group, place)).copied()
+    pub(super) fn get(
+        &self,
+        group: &str,
+        place: &TopicPartition,
+        generation: i64,
+    ) -> Option<Offset> {
+        self.0.get(&Self::key(group, place, generation)).copied()
     }
 
-    pub(super) fn set(&mut self, group: &str, place: &TopicPartition, offset: Offset) {
+    pub(super) fn set(
+        &mut self,
+        group: &str,
+        place: &TopicPartition,
+        generation: i64,
+        offset: Offset,
+    ) {
         if self.0.len() >= WRITTEN_MAX {
             // The next round notes those again that are equal on both sides.
             self.0.clear();
         }
-        self.0.insert(Self::key(group, place), offset);
+        self.0.insert(Self::key(group, place, generation), offset);
     }
 }
 
@@ -111,6 +134,21 @@ pub(super) fn setting_changes(
 /// Whether an ACL of the source belongs here.
 pub(super) fn is_acl_wanted(acl: &Acl, filter: &Filter) -> bool {
     ACL_TYPES.contains(&acl.resource_type) && filter.matches(&acl.resource_name)
+}
+
+/// Whether `denial` may refuse something that `grant` allows.
+pub(super) fn narrows(denial: &Acl, grant: &Acl) -> bool {
+    let covers = |wide: &Acl, other: &Acl| match wide.pattern_type {
+        PREFIXED => other.resource_name.starts_with(wide.resource_name.as_str()),
+        _ => wide.resource_name == "*" || wide.resource_name == other.resource_name,
+    };
+    let is_of_all = |acl: &Acl| acl.principal == "User:*";
+    denial.resource_type == grant.resource_type
+        && (covers(denial, grant) || covers(grant, denial))
+        && (denial.principal == grant.principal || is_of_all(denial) || is_of_all(grant))
+        && (denial.operation == grant.operation
+            || [denial.operation, grant.operation].contains(&ALL)
+            || IMPLIED.contains(&denial.operation))
 }
 
 /// The quotas of one entity that must be set.
@@ -144,8 +182,36 @@ mod tests {
         assert_eq!(next(at(7, 4), Some(8), false), None);
         assert_eq!(next(at(7, 4), Some(8), true), Some(at(7, 4)));
         assert_eq!(next(at(20, 4), Some(12), true), None);
-        assert_eq!(rewound(&at(11, 4), 10), Some(at(10, NONE)));
-        assert_eq!(rewound(&at(10, 4), 10), None);
+    }
+
+    #[test]
+    fn a_cut_moves_old_offsets_and_a_stop_moves_all() {
+        let ceiling = Ceiling { stop: Some(20), cut: Some(10) };
+        assert_eq!(rewound(&at(11, 4), false, ceiling), Some(at(10, NONE)));
+        assert_eq!(rewound(&at(10, 4), false, ceiling), None);
+        assert_eq!(rewound(&at(11, 4), true, ceiling), None);
+        assert_eq!(rewound(&at(21, 4), true, ceiling), Some(at(20, NONE)));
+        let (mut written, place) = (Written::default(), TopicPartition::new("t", 0));
+        written.set("g", &place, 1, 11);
+        assert_eq!((written.get("g", &place, 1), written.get("g", &place, 2)), (Some(11), None));
+    }
+
+    #[test]
+    fn a_denial_narrows_the_grants_that_it_overlaps() {
+        let acl = |name: &str, pattern_type: i8, principal: &str, operation: i8| Acl {
+            resource_name: name.into(),
+            pattern_type,
+            principal: principal.into(),
+            operation,
+            ..Acl::default()
+        };
+        let grant = acl("orders", PREFIXED, "User:*", 3);
+        assert!(narrows(&acl("*", 3, "User:a", ALL), &grant));
+        assert!(narrows(&acl("ord", PREFIXED, "User:a", 3), &grant));
+        assert!(narrows(&acl("orders-secret", 3, "User:a", 3), &grant));
+        assert!(!narrows(&acl("ord", 3, "User:a", 3), &grant));
+        assert!(!narrows(&acl("*", 3, "User:a", 4), &grant));
+        assert!(!narrows(&acl("*", 3, "User:a", 3), &acl("orders", 3, "User:b", 3)));
     }
 
     #[test]

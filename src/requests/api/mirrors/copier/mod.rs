@@ -35,11 +35,15 @@ use crate::client::mirrors::state::{Mirror, Phase};
 use crate::client::{ClientError, Cluster};
 use crate::metadata::mirrors;
 use crate::metadata::topics::TopicImage;
+use crate::types::Millis;
 
 /// The time limit of a part. The next round goes on with the rest.
 const PART_MAX: Duration = Duration::from_secs(120);
 /// How long a stop at once waits for the source, and for this cluster's coordinators.
 const FAIL_OVER_MAX: Duration = Duration::from_secs(5);
+/// A source without contact for this long gets only [`GREETING_MAX`] to accept a connection at a stop at once.
+const SILENT_MS: Millis = 3_000;
+const GREETING_MAX: Duration = Duration::from_secs(1);
 /// The time between two looks at whether a round is due.
 const TICK: Duration = Duration::from_secs(1);
 /// The most groups, topics, ACLs or quotas in one request.
@@ -172,8 +176,9 @@ impl<'a> Copier<'a> {
             if is_due {
                 self.round(Occasion::Interval, &topics).await;
                 last = Some(Instant::now());
-            } else if is_cut {
-                self.rewind(&topics).await;
+            } else if is_cut && let Ok(written) = self.written.try_lock() {
+                // A round that has the lock does it itself, and must not be undone.
+                self.rewind(&topics, &written).await;
             }
         }
     }
@@ -186,9 +191,33 @@ impl<'a> Copier<'a> {
     /// The last round of topics that are stopped at once. It ends soon, also without a source.
     pub(super) async fn before_fail_over(&self, topics: &[Mirrored]) {
         if !topics.is_empty() {
-            self.rewind(topics).await;
+            // A round that waits for a dead source may have the lock. It writes nothing more for these topics.
+            let (written, none) = (self.written.try_lock().ok(), machine::Written::default());
+            self.rewind(topics, written.as_deref().unwrap_or(&none)).await;
+            drop(written);
             self.round(Occasion::FailOver, topics).await;
         }
+    }
+
+    /// Whether no partition of `topics` that this broker leads has heard from the source lately.
+    fn is_silent(&self, topics: &[Mirrored]) -> bool {
+        let since = self.context.clock.now() - SILENT_MS;
+        let all = self.context.mirrors.progress.lock();
+        let ids = topics.iter().flat_map(|(topic, _)| topic.registrations().map(|(id, _)| id));
+        let last = ids.filter_map(|id| all.get(&id)?.lock().contact_at).max();
+        last.is_none_or(|last| last < since)
+    }
+
+    /// The source of a round.
+    async fn source(&self, occasion: Occasion, topics: &[Mirrored]) -> Result<Cluster, String> {
+        let settings = source::settings(self.context, self.link).await?;
+        let mut cluster = source::cluster(self.link, settings);
+        // Silence proves nothing: the topics may have been paused, or have other leaders.
+        if occasion == Occasion::FailOver && self.is_silent(topics) {
+            let greeting = timeout_at(Instant::now() + GREETING_MAX, Box::pin(cluster.any())).await;
+            greeting.map_err(|_| "The source does not answer.".to_owned())?.map_err(at_source)?;
+        }
+        Ok(cluster)
     }
 
     fn here(&self) -> Cluster {
@@ -197,9 +226,9 @@ impl<'a> Copier<'a> {
     }
 
     /// Moves offsets back that lie behind a cut or a stop. It needs no source.
-    async fn rewind(&self, topics: &[Mirrored]) {
+    async fn rewind(&self, topics: &[Mirrored], written: &machine::Written) {
         let mut here = self.here();
-        let work = Box::pin(groups::rewind(self.context, self.link, &mut here, topics));
+        let work = Box::pin(groups::rewind(self.context, self.link, &mut here, topics, written));
         if let Err(why) = until(Instant::now() + FAIL_OVER_MAX, work).await {
             self.note(Part::Groups, Outcome { problem: Some(why), ..Outcome::default() });
         }
@@ -212,8 +241,8 @@ impl<'a> Copier<'a> {
             is_on(link, *part) && (occasion == Occasion::Interval || *part != Part::Topics)
         };
         let parts: Vec<_> = Part::ALL.into_iter().filter(is_wanted).collect();
-        let source = match source::settings(context, link).await {
-            Ok(settings) => source::cluster(link, settings),
+        let source = match self.source(occasion, topics).await {
+            Ok(source) => source,
             Err(why) => {
                 for part in parts {
                     self.note(part, Outcome { problem: Some(why.clone()), ..Outcome::default() });

@@ -26,6 +26,8 @@ pub(super) struct Reading {
     next: Offset,
     state: State,
     unreadable: u64,
+    /// The size of all keys so far. A state keeps some that it does not weigh.
+    key_bytes: usize,
 }
 
 impl Reading {
@@ -42,7 +44,7 @@ impl Reading {
         let leader = source.node(leader).await?;
         let version = leader.version_up_to::<FetchRequest>(FETCH_VERSION_MAX)?;
         loop {
-            if self.state.bytes() > STATE_BYTES_MAX {
+            if self.state.bytes().max(self.key_bytes) > STATE_BYTES_MAX {
                 let why = format!("The schemas take more than {STATE_BYTES_MAX} bytes.");
                 return Err(ClientError::Protocol(why));
             }
@@ -62,6 +64,7 @@ impl Reading {
             chunk.records_within(BATCH_BYTES_MAX, |header, record| {
                 if let Some(key) = record.key.filter(|_| !header.is_control()) {
                     let applied = self.state.apply(key, record.value, record.timestamp);
+                    self.key_bytes += key.len();
                     self.unreadable += u64::from(applied.is_err());
                 }
                 ControlFlow::Continue(())
