@@ -53,7 +53,8 @@ function remark(one) {
   if (one.state !== "STOPPED") return one.problem ?? (one.leader === null ? "Its leader does not answer." : "");
   if (one.inOrder) return `Stopped in order at offset ${number(one.stoppedAt)}.`;
   const lost = one.sourceEnd === null ? 0n : BigInt(one.sourceEnd) - BigInt(one.stoppedAt);
-  return `Failed over at offset ${number(one.stoppedAt)}. Known to be lost: ${number(lost > 0 ? lost : 0)}; later records of the source are unknown.`;
+  const loss = one.sourceEnd === null ? "The loss is unknown" : `Known to be lost: ${number(lost > 0 ? lost : 0)}; later records of the source are unknown`;
+  return `Failed over at offset ${number(one.stoppedAt)}. ${loss}. Transactions that were open there are aborted.`;
 }
 
 function rounds(name, copier) {

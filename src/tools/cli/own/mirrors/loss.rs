@@ -37,6 +37,14 @@ pub(super) fn is_writable(topic: &Described) -> bool {
     topic.mirror.phase == Phase::Stopped && topic.partitions.iter().all(|it| it.leader.is_some())
 }
 
+/// Those of `stopped` that are not in order, and were not stopped `before` the command.
+pub(super) fn unconfirmed(before: &[Described], stopped: &[Described]) -> Vec<String> {
+    let was_running =
+        |name: &str| before.iter().any(|it| it.topic == name && it.mirror.phase != Phase::Stopped);
+    let found = stopped.iter().filter(|it| !it.mirror.is_in_order && was_running(&it.topic));
+    found.map(|it| it.topic.clone()).collect()
+}
+
 /// The reason why a partition holds up the stop of its topic; none if it does not.
 fn wait(phase: Phase, status: &Status) -> Option<String> {
     let stop = status.stored.stop.as_ref();

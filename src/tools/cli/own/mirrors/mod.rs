@@ -9,7 +9,7 @@ mod stop;
 #[cfg(test)]
 pub(super) mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
@@ -171,6 +171,8 @@ pub(super) fn is_private(topic: &str) -> bool {
 
 /// The topics that `--topics` and `--exclude` name.
 struct Choice {
+    /// Those of `--topics`, if it has no pattern: a stop of `a.b` must not stop `a-b`.
+    names: Option<BTreeSet<String>>,
     include: Option<IncludeList>,
     exclude: Option<IncludeList>,
 }
@@ -182,10 +184,14 @@ impl Choice {
             let list = given.as_deref().map(IncludeList::new).transpose();
             list.map_err(|thrown| Failure::misread(format!("--{option}: {}", thrown.message)))
         };
-        Ok(Self { include: list("topics")?, exclude: list("exclude")? })
+        let names = start::plain_names(&parsed.values("topics").join(","));
+        Ok(Self { names, include: list("topics")?, exclude: list("exclude")? })
     }
 
     fn has(&self, topic: &str) -> Result<bool, Failure> {
+        if self.names.as_ref().is_some_and(|names| !names.contains(topic)) {
+            return Ok(false);
+        }
         let included = self.include.as_ref().map_or(Ok(true), |list| list.includes(topic))?;
         Ok(included && !self.exclude.as_ref().map_or(Ok(false), |list| list.includes(topic))?)
     }

@@ -41,6 +41,13 @@ pub(super) async fn stop(
             "not all topics are writable after {seconds} s:\n{why}the stop goes on: this command waits again{ways}"
         )));
     }
+    let unconfirmed = loss::unconfirmed(&topics, &stopped);
+    if action == Action::Stop && !unconfirmed.is_empty() {
+        return Err(Failure::new(format!(
+            "not stopped in order: {}. These topics accept writes, but the source may have records that they lack",
+            command::list(unconfirmed)
+        )));
+    }
     Ok(if stopped.len() == topics.len() { 0 } else { FAILED })
 }
 

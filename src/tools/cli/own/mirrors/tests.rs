@@ -61,6 +61,22 @@ fn topics_are_chosen_by_whole_names() {
 }
 
 #[test]
+fn a_dot_in_a_plain_name_is_no_pattern() {
+    let all = ["a.b", "a-b"].map(|name| Described { topic: name.to_owned(), ..level() });
+    let found = chosen(&parsed("--stop --mirror east --topics a.b"), all.to_vec()).expect("names");
+    assert_eq!(found, all[..1]);
+}
+
+#[test]
+fn only_a_new_stop_that_is_not_in_order_is_unconfirmed() {
+    let mut after = [stopped(Some(14))];
+    assert_eq!(loss::unconfirmed(&[level()], &after), ["t"]);
+    assert!(loss::unconfirmed(&after, &after).is_empty());
+    after[0].mirror.is_in_order = true;
+    assert!(loss::unconfirmed(&[level()], &after).is_empty());
+}
+
+#[test]
 fn a_fail_over_names_the_known_loss_and_admits_the_unknown() {
     let topics = [stopped(Some(14)), stopped(None)];
     let (text, json) = (loss::text(&topics), loss::json(&topics));
