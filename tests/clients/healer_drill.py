@@ -203,18 +203,28 @@ def drill(directory: Path, count: int, partition_bytes: int, disks: bool) -> dic
             filler = shutil.disk_usage(site.disk(FULL)).free - DISK * 8 // 100
             (site.disk(FULL) / "filler").write_bytes(bytes(filler))
         until("the healer suggests moves", lambda: goes_on() and f"moves: broker {DEAD} is gone" in str(site.why()))
+
+        def has_joined() -> bool:
+            goes_on()
+            return any(one["node_id"] == NEW for one in site.ask("Metadata", 9, {"topics": []})["brokers"])
+
+        until("the new broker has joined", has_joined)
         assert watch.moves == 0, "at the default level nothing moves"
+
+        def holds(node: int) -> int:
+            return sum(node in replicas for replicas in watch.replicas)
 
         def is_healed() -> bool:
             is_whole = all(len(one["isr_nodes"]) == len(one["replica_nodes"]) == 3 for one in goes_on())
-            return is_whole and site.why()["state"].startswith("the healer has nothing to do (level on)")
+            # The partitions may be from before the last moves, and the healer's state from after them.
+            is_spread = holds(DEAD) == 0 and holds(NEW) >= count * 3 // 4
+            return is_whole and is_spread and site.why()["state"].startswith("the healer has nothing to do (level on)")
 
         began = time.monotonic()
         assert site.alter(BROKER, "", {"healer.level": "on"}) == 0
         until("the cluster is healed", is_healed, 180)
         seconds = time.monotonic() - began
-        held = {node: sum(node in replicas for replicas in watch.replicas) for node in site.ports}
-        assert held[DEAD] == 0 and held[NEW] >= count * 3 // 4, held
+        held = {node: holds(node) for node in site.ports}
         if disks:
             until("the disk has room", lambda: site.used_percent(FULL) <= 85, 120)
         # Each move may get a first response before the rate holds it back, and a last one.
@@ -223,7 +233,7 @@ def drill(directory: Path, count: int, partition_bytes: int, disks: bool) -> dic
         default = ["--describe", "--entity-type", "brokers", "--entity-default"]
         until("the journal is empty", lambda: "healer.journal" not in site.tool("configs", *default))
         assert "healer.level=on" in site.tool("configs", *default)
-        assert f"broker {DEAD} is gone" in site.why()["state"]
+        until("the healer names the lost broker", lambda: f"broker {DEAD} is gone" in site.why()["state"])
         load.check()
         return {
             "seconds from the level on to full replicas and rest": round(seconds, 1),

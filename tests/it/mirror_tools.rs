@@ -26,6 +26,7 @@ fn create(cluster: &Cluster, source: &Cluster) {
     let settings = format!("\u{feff}bootstrap.servers={}\r\n", source.bootstrap());
     std::fs::write(&file, settings).expect("a file");
     mirrors(cluster, &["--create", "--mirror-config", file.to_str().expect("a plain path")]);
+    until("the link is known", || run(cluster, "cluster-mirrors", &["--list"]).0 == 0);
 }
 
 fn produce(cluster: &Cluster, lines: &str) -> String {
@@ -52,11 +53,14 @@ fn the_tools_check_fail_over_and_go_back() {
     assert!(code == 1 && checked["obstacles"][0]["kind"] == "topics", "{checked}");
 
     assert_eq!(mirrors(&west, &["--start", "--topics", "ord.*"])["started"][0], "orders");
-    assert_eq!(mirrors(&west, &["--start", "--topics", "orders"])["skipped"][0], "orders");
     await_level(&west, 2);
-    let (code, checked) = run(&west, "link check", &[]);
-    assert!(code == 0 && checked["differences"][0]["place"] == "logs", "{checked}");
-    assert_eq!(checked["unchecked"].as_array().map(Vec::len), Some(0), "{checked}");
+    assert_eq!(mirrors(&west, &["--start", "--topics", "orders"])["skipped"][0], "orders");
+    // A clock is not checked if its answer is slow.
+    until("the check finds no obstacle, and checks all", || {
+        let (code, checked) = run(&west, "link check", &[]);
+        let is_whole = checked["unchecked"].as_array().is_some_and(Vec::is_empty);
+        code == 0 && is_whole && checked["differences"][0]["place"] == "logs"
+    });
     assert_eq!(run(&west, "cluster-mirrors", &["--delete"]).0, 1);
 
     // A stop in order needs the source. A fail-over does not.
@@ -65,15 +69,18 @@ fn the_tools_check_fail_over_and_go_back() {
     let stopped = mirrors(&west, &["--stop", "--now"]);
     assert_eq!(stopped["topics"][0]["partitions"][0]["stopped_at"], 2, "{stopped}");
     assert_eq!(stopped["is_loss_complete"], false);
+    assert_eq!(mirrors(&west, &["--stop"])["is_loss_complete"], false);
     let said = produce(&west, "c\n");
     assert!(!said.contains("ERROR"), "{said}");
 
     east.start(1);
+    until("the topic has a leader", || east.leaders("orders") == [1]);
     produce(&east, "x\ny\nz\n");
     create(&east, &west);
     let (code, refused) = run(&east, "cluster-mirrors", &["--start", "--topics", "orders"]);
     assert!(code == 1 && refused["cuts"][0]["records"] == 3, "{refused}");
     assert_eq!(mirrors(&east, &["--start", "--topics", "orders", "--truncate"])["truncated"], true);
+    until("the mirror is known", || mirrors(&east, &["--list"])["mirrors"][0]["mirrored"] == 1);
     assert_eq!(mirrors(&east, &["--stop"])["is_loss_complete"], true);
     let all = ["--topic", "orders", "--partition", "0", "--offset", "0", "--max-messages", "3"];
     let read = east.tool("console-consumer", &all, "");

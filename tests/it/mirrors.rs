@@ -65,7 +65,7 @@ fn await_state(cluster: &Cluster, what: &str, met: impl Fn(&Described) -> bool) 
 /// Waits until the leader of `t` has seen `phase`.
 fn await_phase(cluster: &Cluster, phase: Phase) -> Described {
     await_state(cluster, phase.name(), |it| {
-        it.mirror.phase == phase && it.partitions[0].leader.is_some()
+        it.mirror.phase == phase && it.partitions[0].end.is_some()
     })
 }
 
@@ -127,7 +127,9 @@ fn await_equal(clusters: [&Cluster; 2]) {
 
 #[test]
 fn a_topic_is_mirrored_fails_over_and_comes_back() {
-    let (east, west) = (Cluster::split(1, 2, &[]), Cluster::split(1, 2, &[]));
+    // No broker dies here, and a slow one must keep its partitions.
+    let patient = ["broker.session.timeout.ms=30000"];
+    let (east, west) = (Cluster::split(1, 2, &patient), Cluster::split(1, 2, &patient));
     east.create("t", 1, 2);
     let load = ["--topic", "t", "--transactional-id", "load", "--transaction-duration-ms", "5"];
     let size = ["--num-records", "20", "--throughput", "-1", "--record-size", "20"];
@@ -137,8 +139,10 @@ fn a_topic_is_mirrored_fails_over_and_comes_back() {
     link(&west, &east);
     until("the mirror starts", || start(&west, false).is_ok());
     await_equal([&east, &west]);
-    let level = await_state(&west, "no lag", |it| it.partitions[0].lag() == Some(0));
-    assert_eq!(level.partitions[0].state(level.mirror.phase), State::Mirroring);
+    await_state(&west, "it mirrors without lag", |it| {
+        let status = &it.partitions[0];
+        status.lag() == Some(0) && status.state(it.mirror.phase) == State::Mirroring
+    });
     assert_eq!(produce(&west, None, None), ErrorCode::PolicyViolation.code());
     let refusal = ask(&west, async |it| mirrors::delete(it, "other").await).expect_err("in use");
     assert_eq!(refusal.code(), Some(ErrorCode::PolicyViolation));
@@ -156,10 +160,9 @@ fn a_topic_is_mirrored_fails_over_and_comes_back() {
     assert_eq!(stop.aborted.iter().map(|it| it.0).collect::<Vec<_>>(), [open.0]);
 
     // The same id, epoch and sequence as in the source's last batch, from a producer of the other cluster.
-    let end = || await_phase(&west, Phase::Stopped).partitions[0].end.expect("an open log");
-    let before = end();
+    let before = stopped.partitions[0].end.expect("an open log");
     assert_eq!(produce(&west, Some(open), None), 0);
-    assert_eq!(end(), before + 1);
+    await_state(&west, "the record is appended", |it| it.partitions[0].end == Some(before + 1));
 
     // The old source has gone on alone.
     for _ in 0..3 {
@@ -172,7 +175,7 @@ fn a_topic_is_mirrored_fails_over_and_comes_back() {
     });
     let refusal = start(&east, false).expect_err("records would go");
     assert_eq!(refusal.code(), Some(ErrorCode::PolicyViolation));
-    start(&east, true).expect("the way back");
+    until("the way back", || start(&east, true).is_ok());
     await_equal([&east, &west]);
 
     change(&east, Action::Stop);

@@ -19,8 +19,8 @@ use crate::partition::replica::Replica;
 use crate::partition::testing::running;
 use crate::wire::records::{BatchBuilder, BatchHeader, split};
 
-/// A broker that closes an object after each batch.
-fn broker(memory: &Memory) -> Arc<Diskless> {
+/// A broker that closes an object after each batch, and gives a request to the store up after `patience`.
+fn broker(memory: &Memory, patience: Duration) -> Arc<Diskless> {
     let keys = [
         ("chunk.size", "1000"),
         ("storage.root", "/nowhere"),
@@ -36,7 +36,7 @@ fn broker(memory: &Memory) -> Arc<Diskless> {
         files: Arc::new(MemoryFiles::new()),
         cache_dir: None,
         clock: Clock::manual(0),
-        store: Some(memory.hasty_store(Duration::from_millis(500))),
+        store: Some(memory.hasty_store(patience)),
     };
     let config = Config::combined([("log.dirs", "/data"), ("diskless.object.bytes", "1")]);
     Diskless::new(Archive::open(&settings, surroundings).unwrap(), "cluster", &config)
@@ -63,7 +63,8 @@ fn send(
 fn batches_keep_their_order_and_another_broker_reads_them() {
     actix_rt::System::new().block_on(async {
         let ((replica, _partition), memory) = (running().await, Memory::new(Clock::manual(0)));
-        let (writer, reader) = (broker(&memory), broker(&memory));
+        let patience = Duration::from_secs(60);
+        let (writer, reader) = (broker(&memory, patience), broker(&memory, patience));
         memory.set_faults(Faults { delay_max: Duration::from_millis(20), ..Faults::default() });
         let answers: Vec<_> = (0..12).map(|sequence| send(&writer, &replica, sequence)).collect();
         assert_eq!(writer.first_unsettled().number, 0);
@@ -93,7 +94,7 @@ fn batches_keep_their_order_and_another_broker_reads_them() {
 fn a_failed_upload_leaves_no_gap_in_a_sequence() {
     actix_rt::System::new().block_on(async {
         let ((replica, _partition), memory) = (running().await, Memory::new(Clock::manual(0)));
-        let diskless = broker(&memory);
+        let diskless = broker(&memory, Duration::from_millis(500));
         let outcome = async |sequence| {
             let answer = send(&diskless, &replica, sequence).await.unwrap();
             answer.map(|appended| appended.base_offset).map_err(|error| error.code)

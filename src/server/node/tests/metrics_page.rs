@@ -183,6 +183,7 @@ async fn use_everything(node: &Node) {
 async fn mirror(node: &Node) -> Node {
     let source = Node::fresh(&[]).await;
     source.ask(&create("m", 1, &[]), CREATE).await.expect("an answer");
+    until(|| source.parts.context.image().topics.by_name("m").is_some()).await;
     let records = produce("m", 0, batch(&["value".to_owned()], None));
     source.ask(&records, PRODUCE).await.expect("an answer");
     let mut cluster = Cluster::new(&node.address(0), Settings::default(), Duration::from_secs(30));
