@@ -22,6 +22,8 @@ from s3_server import S3Server
 from tiered_cluster import EAGER, Brokers, Topic, replicated
 
 REPLICAS = [[1, 2, 3], [2, 3, 1], [3, 1, 2]]
+# The partitions of a measurement. With idempotence, librdkafka has about one batch of a partition on the way.
+WIDTH = 12
 DISKLESS = {"diskless.enable": "true", "min.insync.replicas": 2}
 # The list prices of S3 Standard in dollars: a write or a list, a read, and a GB for a month.
 WRITE, READ, GB_MONTH = 0.005 / 1000, 0.0004 / 1000, 0.023
@@ -102,6 +104,23 @@ def copy(nodes: Trio, source: Topic, sink: Topic, stop: threading.Event) -> Coun
     return counts
 
 
+def send_offsets(producer: Any, offsets: list[TopicPartition], group: Any) -> None:
+    """After the death of a broker, librdkafka may wait for ever in this call, in spite of its time limit."""
+    outcome: list[KafkaException | None] = []
+
+    def send() -> None:
+        try:
+            outcome.append(producer.send_offsets_to_transaction(offsets, group, 10))
+        except KafkaException as error:
+            outcome.append(error)
+
+    sending = threading.Thread(target=send, daemon=True)
+    sending.start()
+    sending.join(12)
+    if error := outcome[0] if outcome else KafkaException(KafkaError(KafkaError._TIMED_OUT)):
+        raise error
+
+
 def transact(consumer: Any, producer: Any, sink: Topic, counts: Counter[str]) -> bool:
     """Copies some records. False if the transaction was aborted."""
     messages = [message for message in consumer.consume(2_000, 0.2) if not message.error()]
@@ -112,7 +131,7 @@ def transact(consumer: Any, producer: Any, sink: Topic, counts: Counter[str]) ->
         producer.produce(sink.name, message.value(), partition=message.partition())
     ends = {message.partition(): message.offset() + 1 for message in messages}
     offsets = [TopicPartition(messages[0].topic(), partition, end) for partition, end in ends.items()]
-    producer.send_offsets_to_transaction(offsets, consumer.consumer_group_metadata(), 15)
+    send_offsets(producer, offsets, consumer.consumer_group_metadata())
     if counts.total() % 7 == 6:
         producer.flush(15)
         producer.abort_transaction(15)
@@ -178,7 +197,7 @@ def load(nodes: Trio, topic: Topic, seconds: float, rate: float) -> tuple[int, l
     def consume() -> list[float]:
         arrived, end = list[float](), time.monotonic() + seconds + 20
         with closing(Consumer(nodes.client({"group.id": "none", "enable.auto.commit": False}))) as consumer:
-            consumer.assign([TopicPartition(topic.name, partition, OFFSET_BEGINNING) for partition in range(3)])
+            consumer.assign([TopicPartition(topic.name, partition, OFFSET_BEGINNING) for partition in range(WIDTH)])
             while len(arrived) < count and time.monotonic() < end:
                 if (message := consumer.poll(0.1)) is not None and not message.error():
                     arrived.append(age(message))
@@ -191,7 +210,7 @@ def load(nodes: Trio, topic: Topic, seconds: float, rate: float) -> tuple[int, l
                 producer.poll(0)
                 time.sleep(min(rest, 0.002))
             stamped = struct.pack("d", time.monotonic()) + filler
-            producer.produce(topic.name, stamped, partition=number % 3, on_delivery=note)
+            producer.produce(topic.name, stamped, partition=number % WIDTH, on_delivery=note)
             producer.poll(0)
         assert producer.flush(20) == 0 and len(consuming.result()) == count, "the machine cannot carry this load"
     # The first records wait for connections and a producer id.
@@ -206,7 +225,7 @@ def percentiles(times: list[float]) -> str:
 def measure(nodes: Trio, store: S3Server, seconds: float, rate: float) -> None:
     print(f"{rate / 1e6:g} MB/s for {seconds:g} s, linger.ms=100; the store takes {store.delay * 1000:g} ms")
     for kind, settings in ("ordinary", {"min.insync.replicas": 2}), ("diskless", DISKLESS):
-        topic = nodes.create(*REPLICAS, settings=settings)
+        topic = nodes.create(*REPLICAS * (WIDTH // 3), settings=settings)
         store.requests.clear()
         size, answered, arrived = load(nodes, topic, seconds, rate)
         print(f"{kind}: p50; p99 in ms: produce {percentiles(answered)}, end to end {percentiles(arrived)}")

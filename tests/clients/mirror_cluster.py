@@ -20,12 +20,8 @@ from node import binary, free_ports, listens, until
 PATIENCE = 60
 BOTH = "broker,controller"
 CLUSTER_IDS = {"source": "4L6g3nShT-eMCtK--X86sw", "destination": "MkU3OEVBNTcwNTJENDM2Qg"}
-# Kafka's console consumer and MirrorMaker 2. The connectors of 4.3.1 run on the later Connect.
-JAVA_TOOLS = (
-    f"org.apache.kafka:kafka-tools:{apache_kafka.RELEASE}",
-    f"org.apache.kafka:connect-runtime:{apache_kafka.RELEASE}",
-    "org.apache.kafka:connect-mirror:4.3.1",
-)
+# Kafka's console consumer.
+JAVA_TOOLS = (f"org.apache.kafka:kafka-tools:{apache_kafka.RELEASE}",)
 
 
 class Stage:

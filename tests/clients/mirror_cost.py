@@ -10,7 +10,7 @@ import apache_kafka
 from confluent_kafka import Consumer, Producer, TopicPartition
 from crash import Load
 from crash_txn import client
-from mirror_cluster import JAVA_TOOLS, PATIENCE, Cluster, Link, Stage, output_of
+from mirror_cluster import PATIENCE, Cluster, Link, Stage, output_of
 from mixed_cluster import write_properties
 from node import Process, binary
 
@@ -19,6 +19,8 @@ TURNS, TURN_SECONDS = 3, 6
 PROBES_PER_SECOND = 50
 # The goals: the mirror's share of MirrorMaker's CPU, and the 99th percentile of its lag.
 SHARE_MAX, LAG_MS_MAX = 0.5, 100
+# The release of MirrorMaker 2, and its artifacts.
+MIRROR_MAKER = "4.3.1", ("org.apache.kafka:connect-runtime:4.3.1", "org.apache.kafka:connect-mirror:4.3.1")
 
 
 def cpu_seconds(process: Process) -> float:
@@ -109,7 +111,7 @@ def start_mirror_maker(source: Cluster, destination: Cluster, topics: str) -> Pr
     write_properties(directory / "mm2.properties", settings)
     # The collector and the compilers of Kafka's own script. The tests' usual switches would make it slower.
     java = ["java", "-Xms256m", "-Xmx2g", "-XX:+UseG1GC", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"]
-    main = ["-cp", apache_kafka.class_path(more=JAVA_TOOLS), "org.apache.kafka.connect.mirror.MirrorMaker"]
+    main = ["-cp", apache_kafka.class_path(*MIRROR_MAKER), "org.apache.kafka.connect.mirror.MirrorMaker"]
     process = Process()
     source.stage.stack.callback(process.end)
     process.spawn([*java, *main, str(directory / "mm2.properties")], str(directory / "mirror-maker.log"))
