@@ -90,7 +90,7 @@ fn a_fail_over_names_the_known_loss_and_admits_the_unknown() {
 }
 
 #[test]
-fn a_stop_says_what_it_waits_for() {
+fn a_stop_names_the_reason_of_its_wait() {
     let mut topics = [level()];
     topics[0].mirror.phase = Phase::Draining;
     topics[0].partitions[0].source_end = Some(13);
