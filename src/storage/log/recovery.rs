@@ -93,6 +93,9 @@ pub(super) fn load(
     let log_start_offset = options.log_start_offset.max(if has_copies { 0 } else { first });
     // Epochs and snapshots are written before the records are synced, and may be ahead of them.
     epochs.truncate_from_end(log_end_offset);
+    if !options.clean_shutdown && !has_copies {
+        epochs = with_earlier_epochs(epochs, &segments, log_start_offset)?;
+    }
     epochs.truncate_from_start(log_start_offset);
     for ahead in snapshots.split_off(&(log_end_offset + 1)) {
         remove_if_there(&*place.files, &place.dir().join(names::file(ahead, names::SNAPSHOT)))?;
@@ -161,6 +164,16 @@ fn read_epochs(
         Ok(_) if !has_file => format!("{} has no file of them", place.dir().display()),
         other => return Ok((other?, true)),
     };
+    let epochs = epochs_of_batches(segments, Offset::MAX)?;
+    // Kafka leaves the file empty as long as a log has no records.
+    if epochs.latest().is_some() {
+        tracing::warn!(%why, "the leader epochs are rebuilt from the batches");
+    }
+    Ok((epochs, false))
+}
+
+/// The leader epochs that the batches below `end` show.
+fn epochs_of_batches(segments: &[Arc<Segment>], end: Offset) -> Result<Epochs, Error> {
     let mut epochs = Epochs::default();
     for segment in segments.iter().filter(|segment| segment.size() > 0) {
         let file = segment.file()?;
@@ -174,16 +187,37 @@ fn read_epochs(
                 // Recovery deals with damaged batches later.
                 Ok(None) | Err(_) => break,
             };
+            if header.base_offset >= end {
+                return Ok(epochs);
+            }
             if epochs.latest().is_none_or(|latest| latest.epoch < header.partition_leader_epoch) {
                 epochs.assign(header.partition_leader_epoch, header.base_offset);
             }
         }
     }
-    // Kafka leaves the file empty as long as a log has no records.
-    if epochs.latest().is_some() {
-        tracing::warn!(%why, "the leader epochs are rebuilt from the batches");
+    Ok(epochs)
+}
+
+/// Adds the epochs of deleted records that are back, because the start was not checkpointed before a crash. Without
+/// them, a leader would tell a follower that the epoch before the first known one includes these offsets.
+fn with_earlier_epochs(
+    known: Epochs,
+    segments: &[Arc<Segment>],
+    start: Offset,
+) -> Result<Epochs, Error> {
+    let Some(first) = known.earliest().filter(|first| first.start_offset > start) else {
+        return Ok(known);
+    };
+    let mut all = epochs_of_batches(segments, first.start_offset)?;
+    if all.latest().is_none_or(|last| last.epoch > first.epoch) {
+        return Ok(known);
     }
-    Ok((epochs, false))
+    for entry in known.entries() {
+        if all.latest().is_some_and(|last| last.epoch < entry.epoch) {
+            all.assign(entry.epoch, entry.start_offset);
+        }
+    }
+    Ok(all)
 }
 
 struct Loading<'a> {

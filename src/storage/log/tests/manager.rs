@@ -249,6 +249,26 @@ fn records_behind_a_cut_of_committed_ones_are_not_committed() {
 }
 
 #[test]
+fn deleted_records_that_are_back_after_a_crash_have_their_epochs() {
+    let files = MemoryFiles::new();
+    let first = manager(&files);
+    let mut log = open_in(&first, 0, 0);
+    for epoch in [2, 2, 3, 3, 3] {
+        let pending = PendingAppend::new(batch(1, 10, NOW), Origin::Client);
+        log.append_as_leader(&mut [pending], epoch, NOW).unwrap();
+    }
+    let before = log.view().epochs();
+    log.flush(5, NOW).unwrap();
+    log.advance(5, || ());
+    let at = log.topic_partition().clone();
+    first.note(0, &at, || log.offsets());
+    first.write_checkpoints();
+    log.delete_records(4).unwrap();
+    let log = open_in(&manager(&files.after_kill()), 0, 0);
+    assert_eq!((log.log_start_offset(), log.view().epochs()), (0, before));
+}
+
+#[test]
 fn interrupted_compactions_are_finished_or_undone() {
     let files = memory();
     let mut log = open(&files, small());
