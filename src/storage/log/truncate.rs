@@ -165,12 +165,16 @@ impl Log {
     fn begin_at(&mut self, beginning: Beginning, now: Millis) -> Result<(), Error> {
         let Beginning { log_start, offset, epochs, producers } = beginning;
         let mut gone = self.view.segments().to_vec();
-        if self.view.is_tiered() {
-            // After a crash in between, the offsets before the first segment would count as copied.
-            gone.reverse();
-        }
         self.view.set_highest_remote_offset(None);
-        self.give_up(&gone, now)?;
+        // The first segment goes last. If a crash left only later ones, the offsets before them would count as deleted,
+        // or as copied: the replica would be in sync without them, and as a leader make the others delete them.
+        gone.reverse();
+        let (later, first) = gone.split_at(gone.len().saturating_sub(1));
+        if !later.is_empty() {
+            self.give_up(later, now)?;
+            self.place.files.fsync_dir(&self.dir())?;
+        }
+        self.give_up(first, now)?;
         for left in std::mem::take(&mut self.snapshots) {
             remove_if_there(
                 &*self.place.files,

@@ -128,6 +128,26 @@ fn a_log_that_cannot_begin_anew_has_failed() {
 }
 
 #[test]
+fn a_crash_while_a_log_begins_anew_does_not_raise_its_start() {
+    let files = memory();
+    let mut log = open(&files, small());
+    for _ in 0..3 {
+        append(&mut log, batch(1, 600, NOW)).unwrap();
+    }
+    assert_eq!(log.view().segments().len(), 3);
+    log.flush(3, NOW).unwrap();
+    files.keep_deaths();
+    log.truncate_fully_and_start_at(0, NOW).unwrap();
+    let deaths = files.take_deaths();
+    assert!(!deaths.is_empty());
+    for (at, death) in deaths.iter().enumerate() {
+        for left in [death.after_kill(), death.after_power_loss(at as u64)] {
+            assert_eq!(open(&left, small()).log_start_offset(), 0, "death {at}");
+        }
+    }
+}
+
+#[test]
 fn epochs_of_batches_that_were_not_written_are_forgotten() {
     let files = memory();
     let mut log = open(&files, LogSettings::default());
