@@ -7,6 +7,7 @@
 use super::manager_actor::PartitionManager;
 use super::replica::Replica;
 use crate::log::log_dir::LogDir;
+use crate::log::manager::LogManager;
 use crate::log::partition_metadata;
 use crate::metadata::Image;
 use crate::metadata::topics::{
@@ -27,13 +28,23 @@ pub(super) enum Home {
     Unknown,
 }
 
-/// The id that the metadata gets for a replica whose home is [`Home::Unknown`], on a node with `dirs` log directories.
-/// No directory has it, so the replica counts as offline. Unlike `LOST`, it does not tell later starts that there was a
-/// log: they would wait for ever for one that was never made.
-pub(super) fn unknown_directory(dirs: usize) -> Uuid {
-    let mut bytes = *b"vltava-unknown-0";
-    bytes[15] = u8::try_from(dirs).unwrap_or(u8::MAX);
+/// The beginning of each [`unknown_directory`].
+const UNKNOWN: &[u8] = b"vltava";
+
+/// The id that the metadata gets for a replica whose home is [`Home::Unknown`]. No directory has it, so the replica
+/// counts as offline. Unlike `LOST`, it does not tell later starts that there was a log: they would wait for ever for
+/// one that was never made. It follows from the ids of the node's directories, so it changes with any disk.
+pub(super) fn unknown_directory(logs: &LogManager) -> Uuid {
+    let ids = logs.directory_ids().unwrap_or_default();
+    let mixed = ids.iter().fold(0, |mixed, id| mixed ^ u128::from_be_bytes(*id.as_bytes()));
+    let mut bytes = mixed.to_be_bytes();
+    bytes[..UNKNOWN.len()].copy_from_slice(UNKNOWN);
     Uuid::from_bytes(bytes)
+}
+
+/// Whether this is an [`unknown_directory`], of the present disks or of others.
+pub(super) fn is_unknown_directory(directory: Uuid) -> bool {
+    directory.as_bytes().starts_with(UNKNOWN)
 }
 
 impl PartitionManager {
@@ -54,7 +65,9 @@ impl PartitionManager {
         }
         let is_directory_gone = match named {
             // The log may have been on a disk that was replaced since.
-            Some(named) if self.is_unknown_directory(named) => self.has_blank_directory(),
+            Some(named) if is_unknown_directory(named) => {
+                named != unknown_directory(&self.spec.logs)
+            }
             Some(_) => working.is_none(),
             None => directory == Some(DIRECTORY_LOST),
         };
@@ -69,22 +82,6 @@ impl PartitionManager {
             true => Home::Unknown,
             false => usual,
         }
-    }
-
-    /// Whether this is the [`unknown_directory`] of a node with as many log directories as this one has now.
-    pub(super) fn is_unknown_directory(&self, directory: Uuid) -> bool {
-        directory == unknown_directory(self.spec.logs.dirs().len())
-    }
-
-    /// Whether a working directory of `log.dirs` had no partition at the start, as a new disk has none.
-    fn has_blank_directory(&self) -> bool {
-        let (logs, own) = (&self.spec.logs, self.spec.config.load().log_dirs());
-        let mut dirs = logs.dirs().iter().enumerate();
-        dirs.any(|(at, dir)| {
-            !dir.is_offline()
-                && !self.places.has_found_any(at)
-                && own.iter().any(|one| one == dir.path())
-        })
     }
 
     /// The index of the log directory with this id, if it works.

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use crate::log::manager::Discovered;
 use crate::log::names::Directory;
-use crate::types::{METADATA_TOPIC, TopicPartition};
+use crate::types::TopicPartition;
 
 /// The log directories of the node's replicas.
 pub(super) struct Places {
@@ -62,11 +62,6 @@ impl Places {
     /// Whether the partition was found at the start.
     pub(super) fn has_found(&self, name: &TopicPartition) -> bool {
         self.found.contains_key(name)
-    }
-
-    /// Whether a partition of any topic was found in this log directory at the start.
-    pub(super) fn has_found_any(&self, log_dir: usize) -> bool {
-        self.found.iter().any(|(name, at)| *at == log_dir && name.topic != METADATA_TOPIC)
     }
 
     /// The log directories in which the partition was found: one, as a rule.

@@ -7,7 +7,7 @@
 use actix::Message;
 use tokio::sync::oneshot;
 
-use super::home::unknown_directory;
+use super::home::{is_unknown_directory, unknown_directory};
 use super::manager_actor::PartitionManager;
 use super::replica::Replica;
 use super::table::PartitionTable;
@@ -85,7 +85,7 @@ impl PartitionManager {
     fn lost_in(&self, replica: &Replica) -> Uuid {
         let (logs, at) = (&self.spec.logs, replica.log_dir());
         if self.unknown.contains(&replica.id) {
-            return unknown_directory(logs.dirs().len());
+            return unknown_directory(logs);
         }
         let is_disk_failure =
             !replica.is_homeless() && !replica.is_log_unusable() && !logs.is_working(at);
@@ -101,8 +101,8 @@ impl PartitionManager {
         let is_for_good =
             replica.is_log_unusable() || replica.is_homeless() && !self.misses_directories();
         let counts_as_working = is_reserved(&named) || self.working_dir(named).is_some();
-        // Without this, the next start would take a new disk that has got partitions by then for the old one.
-        let is_known_now = is_for_good && self.is_unknown_directory(named);
+        // All disks work, and one of them is another than before.
+        let is_known_now = is_for_good && is_unknown_directory(named);
         // The first report takes it out of the in-sync set, perhaps into the eligible one. It is not replaced there.
         is_for_good && registration.is_eligible_beside_leader(me)
             || named != DIRECTORY_LOST

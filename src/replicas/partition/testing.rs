@@ -52,10 +52,8 @@ pub(super) fn replica_with_id(topic_id: u8, partition: PartitionId) -> Arc<Repli
 /// The logs of two directories in memory.
 pub(super) fn log_manager(files: MemoryFiles) -> LogManager {
     let dirs = [PathBuf::from("/one"), PathBuf::from("/two")];
-    dirs.iter().for_each(|dir| files.create_dir(dir).expect("memory does not fail"));
-    files.fsync_dir(Path::new("/")).expect("memory does not fail");
-    let logs =
-        LogManager::open(Arc::new(files), &dirs, Limits::default()).expect("memory does not fail");
+    let logs = LogManager::open(Arc::new(files), &dirs, Limits::default()).expect("one disk works");
+    logs.files().fsync_dir(Path::new("/")).expect("memory does not fail");
     logs.begin();
     logs
 }

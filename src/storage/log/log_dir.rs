@@ -2,6 +2,7 @@
 //!
 //! [`super::manager`] removes the marker of a clean stop before any log is opened, so that a crash is noticed.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -9,11 +10,13 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::checkpointed_offsets::CheckpointedOffsets;
+use super::directory_ids;
 use super::files::watched::Failures;
 use super::files::{File, Files};
 use super::meta_properties::MetaProperties;
 use super::room::Room;
 use crate::error::Error;
+use crate::types::Uuid;
 
 /// The marker of a clean stop.
 pub const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
@@ -25,6 +28,8 @@ pub const LOCK: &str = ".lock";
 pub struct LogDir {
     pub(super) path: PathBuf,
     pub(super) properties: Option<MetaProperties>,
+    /// The ids of the node's directories when all of them last worked.
+    pub(super) earlier_ids: BTreeSet<Uuid>,
     pub(super) clean_shutdown: bool,
     /// From the marker of the clean stop. The registration includes it, and tells the controller that no records were
     /// lost (KIP-966).
@@ -102,6 +107,7 @@ pub(super) fn open(
     Ok(LogDir {
         path: path.to_owned(),
         properties,
+        earlier_ids: directory_ids::read(files, path).map_err(Error::io(path.display()))?,
         clean_shutdown: clean.is_some(),
         previous_broker_epoch: clean.as_deref().and_then(broker_epoch),
         at,
@@ -117,6 +123,7 @@ pub(super) fn offline(path: &Path, (at, failures): (usize, &Arc<Failures>)) -> L
     LogDir {
         path: path.to_owned(),
         properties: None,
+        earlier_ids: BTreeSet::new(),
         clean_shutdown: false,
         previous_broker_epoch: None,
         at,

@@ -30,6 +30,7 @@ use std::sync::Arc;
 use super::cache::{Cache, Limits};
 use super::checkpoint;
 use super::checkpointed_offsets::FILES;
+use super::directory_ids;
 use super::files::watched::{Failures, WatchedFiles};
 use super::files::{Durability, Files, remove_if_there, replace};
 use super::log_dir::{self, CLEAN_SHUTDOWN, LogDir};
@@ -110,13 +111,24 @@ impl LogManager {
         Ok(())
     }
 
-    /// Removes the markers of the last clean stop. The caller has checked everything that could keep the node from
-    /// starting.
+    /// Removes the markers of the last clean stop, and stores the ids of the directories. The caller has checked
+    /// everything that could keep the node from starting.
     pub fn begin(&self) {
+        self.store_directory_ids();
         for dir in self.dirs.iter().filter(|dir| dir.clean_shutdown && !dir.is_offline()) {
             let removed = remove_if_there(&*self.files, &dir.path.join(CLEAN_SHUTDOWN));
             if let Err(error) = removed.and_then(|()| self.files.fsync_dir(&dir.path)) {
                 dir.set_offline(&error);
+            }
+        }
+    }
+
+    fn store_directory_ids(&self) {
+        let Some(ids) = self.present_ids().filter(|ids| ids.len() > 1) else { return };
+        for dir in self.dirs.iter().filter(|dir| dir.earlier_ids != ids && !dir.is_offline()) {
+            // Without the file, a later start only takes a disk that is back for a new one.
+            if let Err(error) = directory_ids::write(&*self.files, &dir.path, &ids) {
+                tracing::warn!(path = %dir.path.display(), %error, "the ids of the log directories are not stored");
             }
         }
     }
@@ -269,6 +281,21 @@ impl LogManager {
     /// The id of a log directory, if it has any.
     pub fn directory_id(&self, log_dir: usize) -> Option<Uuid> {
         self.dirs.get(log_dir)?.properties()?.directory_id
+    }
+
+    /// The ids of all log directories, also of those that could not be opened, if the others know them.
+    pub fn directory_ids(&self) -> Option<BTreeSet<Uuid>> {
+        let fits = |ids: &&BTreeSet<Uuid>| {
+            let mut present = (0..self.dirs.len()).filter_map(|at| self.directory_id(at));
+            ids.len() == self.dirs.len() && present.all(|id| ids.contains(&id))
+        };
+        self.present_ids()
+            .or_else(|| self.dirs.iter().map(|dir| &dir.earlier_ids).find(fits).cloned())
+    }
+
+    /// The ids of all log directories, if each has shown its own.
+    fn present_ids(&self) -> Option<BTreeSet<Uuid>> {
+        (0..self.dirs.len()).map(|at| self.directory_id(at)).collect()
     }
 
     /// Sets a log's offsets for the next checkpoint. They are read when no truncation can be noted in between: it would

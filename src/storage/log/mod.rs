@@ -20,7 +20,8 @@
 //! ```
 //!
 //! The log directory above has four checkpoint files for all partitions ([`checkpoint`]), the lock, `meta.properties`,
-//! `.reserve` ([`room`]) and, after an orderly stop, `.kafka_cleanshutdown` ([`manager`]).
+//! `.reserve` ([`room`]), `.directory-ids` on a node with several, and after an orderly stop `.kafka_cleanshutdown`
+//! ([`manager`]).
 //!
 //! # In which order to read
 //!
@@ -90,6 +91,9 @@ pub mod partition_metadata;
 
 // `meta.properties`: the cluster, the node and the id of a log directory.
 pub mod meta_properties;
+
+// `.directory-ids`: the ids of all directories of the node.
+mod directory_ids;
 
 // `leader-epoch-checkpoint`: the first offset of each leader epoch.
 pub mod epochs;

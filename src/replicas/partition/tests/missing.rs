@@ -8,6 +8,7 @@ use super::super::manager_actor::PartitionManager;
 use super::super::reports::Placed;
 use super::lost::{image, manager_spec, started, started_by};
 use super::*;
+use crate::log::files::{Durability, replace};
 use crate::metadata::Image;
 use crate::metadata::topics::{DIRECTORY_LOST, DIRECTORY_UNASSIGNED};
 
@@ -126,10 +127,9 @@ fn a_loss_is_reported_until_the_replica_is_neither_in_sync_nor_eligible() {
 /// Starts node 1 as the only one in sync, with `named` in the metadata. Gives whether the replica is offline, and the
 /// directory that is reported for it then.
 async fn start_with(files: &MemoryFiles, has_failed: bool, named: Uuid) -> (bool, Option<Uuid>) {
-    let Fixture { logs, replica } = Fixture::new(files.after_kill());
-    if has_failed {
-        logs.dirs()[1].set_offline(&"a test");
-    }
+    let files = files.after_kill();
+    files.break_under(has_failed.then_some(Path::new("/two")));
+    let Fixture { logs, replica } = Fixture::new(files);
     let image = changed(&replica, |partition| {
         (partition.isr, partition.leader, partition.directories[0]) = (vec![1], 1, named);
     });
@@ -140,38 +140,38 @@ async fn start_with(files: &MemoryFiles, has_failed: bool, named: Uuid) -> (bool
     (found.is_offline(), reported)
 }
 
-/// The node died before it learned of a new topic, and starts without one of its disks.
+/// Gives the log directory `path` an id that consists of `byte`.
+fn format(files: &MemoryFiles, path: &str, byte: u8) -> Uuid {
+    let (path, id) = (Path::new(path), Uuid::from_bytes([byte; 16]));
+    files.create_dir(path).unwrap();
+    let properties = format!("version=1\nnode.id=1\ncluster.id={id}\ndirectory.id={id}\n");
+    replace(files, &path.join("meta.properties"), properties.as_bytes(), Durability::All).unwrap();
+    id
+}
+
+/// The node died before it learned of a new topic, and starts without one of its disks. That disk has no partitions,
+/// like a new one.
 #[test]
 fn a_log_that_was_never_made_is_not_waited_for_when_the_disk_is_back() {
     System::new().block_on(async {
         let files = MemoryFiles::new();
-        let logs = Fixture::new(files.clone()).logs;
-        let add_other_log = |log_dir: usize| {
-            let other = replica_of(1 + i32::try_from(log_dir).unwrap());
-            other.set_log_dir(log_dir);
-            drop(open_moved(&logs, &other, NOW).unwrap());
-        };
-        add_other_log(0);
-        let unknown = unknown_directory(2);
+        format(&files, "/one", 1);
+        format(&files, "/two", 2);
+        let unknown = unknown_directory(&Fixture::new(files.clone()).logs);
         assert_eq!(start_with(&files, true, DIRECTORY_UNASSIGNED).await, (true, Some(unknown)));
         assert_eq!(start_with(&files, true, unknown).await, (true, None));
-        let with_new_disk = start_with(&files, false, unknown).await;
-        assert_eq!(with_new_disk, (true, Some(DIRECTORY_LOST)));
-        add_other_log(1);
         assert!(!start_with(&files, false, unknown).await.0, "the old disk has no such log");
-        assert!(start_with(&files, false, unknown_directory(3)).await.0, "a disk was given up");
         assert!(start_with(&files, false, DIRECTORY_LOST).await.0);
+        format(&files, "/two", 4);
+        assert_eq!(start_with(&files, false, unknown).await, (true, Some(DIRECTORY_LOST)));
     });
 }
 
 /// The disk may have failed before the log was made. With its id, the next start knows where to look.
 #[test]
 fn a_new_replica_on_a_disk_that_fails_is_reported_with_that_disk() {
-    let (files, id) = (MemoryFiles::new(), Uuid::from_bytes([9; 16]));
-    files.create_dir(Path::new("/one")).unwrap();
-    let properties = format!("version=1\nnode.id=1\ncluster.id={id}\ndirectory.id={id}\n");
-    let file = files.create(Path::new("/one/meta.properties")).unwrap();
-    file.write_at(properties.as_bytes(), 0).unwrap();
+    let files = MemoryFiles::new();
+    let id = format(&files, "/one", 9);
     let (Fixture { logs, replica }, (placed, reports)) = (Fixture::new(files), reports());
     let table = Arc::new(PartitionTable::default());
     table.change(|table| table.insert(replica.clone()));
