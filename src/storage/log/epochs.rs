@@ -83,6 +83,15 @@ impl Epochs {
         true
     }
 
+    /// Adds the epoch of a batch that a check has found at `base_offset`, if it is a new one.
+    pub(super) fn note_batch(&mut self, epoch: LeaderEpoch, base_offset: Offset) {
+        // A truncation has removed that entry, and a power loss has brought the old file back.
+        self.entries.pop_if(|latest| latest.start_offset == base_offset && latest.epoch > epoch);
+        if self.latest().is_none_or(|latest| latest.epoch < epoch) {
+            self.assign(epoch, base_offset);
+        }
+    }
+
     /// Removes epochs that begin at `end_offset` or later. Says whether anything changed.
     pub(crate) fn truncate_from_end(&mut self, end_offset: Offset) -> bool {
         let kept = self.entries.partition_point(|entry| entry.start_offset < end_offset);

@@ -293,8 +293,8 @@ impl LogManager {
     }
 
     /// Sets a log's offsets after a truncation. If the file may have a higher recovery point, it is written at once:
-    /// the next start would trust records that are appended now and not synced. After an error the caller tries again
-    /// before the next append.
+    /// the next start would trust records that are appended now and not synced. So is a higher log start offset, below
+    /// which they would count as deleted. After an error the caller tries again before the next append.
     pub fn truncated(
         &self,
         log_dir: usize,
@@ -303,14 +303,19 @@ impl LogManager {
     ) -> Result<(), Error> {
         let Some(dir) = self.dirs.get(log_dir) else { return Ok(()) };
         let mut checkpointed = dir.checkpointed.lock();
-        if offsets.recovery_point < checkpointed.known(at).recovery_point {
+        let (known, start) = (checkpointed.known(at), offsets.log_start_offset.unwrap_or(0));
+        if offsets.recovery_point < known.recovery_point || start < known.log_start_offset {
             checkpointed.note(at, offsets);
         }
         // Only synced records are compacted. Those that come behind the cut are dirty: a tombstone among them would
         // expire before the older values of its key are removed, and these would be back.
         checkpointed.limit_cleaned(at, offsets.recovery_point);
-        let lowered = [checkpoint::RECOVERY_POINTS, checkpoint::CLEANER_OFFSETS]
-            .map(|name| (name, checkpointed.overstates(name, at)));
+        let lowered = [
+            checkpoint::RECOVERY_POINTS,
+            checkpoint::CLEANER_OFFSETS,
+            checkpoint::LOG_START_OFFSETS,
+        ]
+        .map(|name| (name, checkpointed.overstates(name, at)));
         drop(checkpointed);
         let mut lowered = lowered.into_iter().filter(|(_, is_lowered)| *is_lowered);
         lowered.try_for_each(|(name, _)| self.write_checkpoint_of(dir, name)).inspect_err(|error| {

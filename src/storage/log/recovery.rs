@@ -94,12 +94,10 @@ pub(super) fn load(
     // Epochs and snapshots are written before the records are synced, and may be ahead of them.
     epochs.truncate_from_end(log_end_offset);
     if !options.clean_shutdown && !has_copies {
-        epochs = with_earlier_epochs(epochs, &segments, log_start_offset)?;
+        epochs = with_earlier_epochs(epochs, &segments, log_start_offset, log_end_offset)?;
     }
     epochs.truncate_from_start(log_start_offset);
-    for ahead in snapshots.split_off(&(log_end_offset + 1)) {
-        remove_if_there(&*place.files, &place.dir().join(names::file(ahead, names::SNAPSHOT)))?;
-    }
+    remove_snapshots(place, &snapshots.split_off(&(log_end_offset + 1)))?;
     let producers = match producers {
         Some(producers) => producers,
         // An orderly stop writes a snapshot if there are producers.
@@ -132,6 +130,17 @@ pub(super) fn load(
         new_dir: false,
         topic_id: None,
     })
+}
+
+/// Removes the snapshots of lost records, durably: later they would pass for those of other records.
+fn remove_snapshots(place: &Place, offsets: &BTreeSet<Offset>) -> Result<(), Error> {
+    if offsets.is_empty() {
+        return Ok(());
+    }
+    for offset in offsets {
+        remove_if_there(&*place.files, &place.dir().join(names::file(*offset, names::SNAPSHOT)))?;
+    }
+    or_later(place.files.fsync_dir(&place.dir()).map_err(Error::from))
 }
 
 /// The segments that begin at `base_offsets`, in this order.
@@ -204,7 +213,11 @@ fn with_earlier_epochs(
     known: Epochs,
     segments: &[Arc<Segment>],
     start: Offset,
+    end: Offset,
 ) -> Result<Epochs, Error> {
+    if known.earliest().is_none() && start < end {
+        return epochs_of_batches(segments, end);
+    }
     let Some(first) = known.earliest().filter(|first| first.start_offset > start) else {
         return Ok(known);
     };
@@ -494,9 +507,7 @@ impl Loading<'_> {
             if header.max_timestamp > newest.timestamp {
                 newest = Newest { timestamp: header.max_timestamp, offset: header.last_offset() };
             }
-            if epochs.latest().is_none_or(|latest| latest.epoch < header.partition_leader_epoch) {
-                epochs.assign(header.partition_leader_epoch, header.base_offset);
-            }
+            epochs.note_batch(header.partition_leader_epoch, header.base_offset);
             // At the same positions as in an append, so that a check does not change a complete index file.
             if since_index > u64::from(self.settings.index_interval_bytes) {
                 segment.index(header.last_offset(), found.position, newest)?;

@@ -1,9 +1,9 @@
 //! Cuts a log at its end: records that a new leader does not have, or all.
 //!
 //! The new segments and the new end are published before a file is cut, so that no reader is sent to removed bytes. The
-//! records go from the last segment on. Then everything that depends on them is adapted: recovery point, epochs,
-//! snapshots, producers. So a crash in between leaves too many records and no gap; after the restart the leader's
-//! epochs lead to the same truncation again. The owner then has the lower recovery point checkpointed
+//! records go from the last segment on, and their snapshots too. Then the rest is adapted: recovery point, epochs,
+//! producers. So a crash in between leaves too many records and no gap; after the restart the leader's epochs lead to
+//! the same truncation again. The owner then has the lower recovery point and log start checkpointed
 //! ([`super::manager::LogManager::truncated`]).
 //!
 //! A truncation is synced before other records take the offsets. Otherwise a power failure could bring the removed
@@ -90,17 +90,23 @@ impl Log {
             }
             Ok(())
         };
-        let given_up = self.give_up(&gone, now).and_then(|()| match !gone.is_empty() {
-            // After a power loss the later segments could be back, and the records before them not.
-            true => self.place.files.fsync_dir(&self.dir()).map_err(Error::from),
-            false => Ok(()),
-        });
+        let given_up = self.give_up(&gone, now).and_then(|()| self.settle_names(offset));
         let cut = given_up.and_then(|()| cut()).and_then(|()| self.reload(offset, producers));
         if cut.is_err() {
             self.fail();
         }
         self.assert_sound();
         cut.map(|()| true)
+    }
+
+    /// Removes the snapshots behind `offset`, and syncs the directory. Otherwise a power loss could bring them back,
+    /// or later segments, beside other records. A process that was killed in a truncation may have removed some.
+    fn settle_names(&mut self, offset: Offset) -> Result<(), Error> {
+        let dir = self.dir();
+        for behind in self.snapshots.split_off(&(offset + 1)) {
+            remove_if_there(&*self.place.files, &dir.join(names::file(behind, names::SNAPSHOT)))?;
+        }
+        Ok(self.place.files.fsync_dir(&dir)?)
     }
 
     /// The producers of the records before `end`, which is in the last of these segments. The effects of the removed
@@ -117,7 +123,7 @@ impl Log {
         rebuild_producers(place, segments, snapshots, range, expiration_ms, now)
     }
 
-    /// Adapts everything but the segments to the new end at `offset`.
+    /// Adapts everything but the segments and snapshots to the new end at `offset`.
     fn reload(&mut self, offset: Offset, producers: Producers) -> Result<(), Error> {
         self.truncations += 1;
         self.gap = self.gap.filter(|gap| *gap < offset);
@@ -126,12 +132,6 @@ impl Log {
         self.view.set_recovery_point(self.recovery_point().min(offset));
         if self.change_epochs(|epochs| epochs.truncate_from_end(offset)) {
             self.store_epochs()?;
-        }
-        for behind in self.snapshots.split_off(&(offset + 1)) {
-            remove_if_there(
-                &*self.place.files,
-                &self.dir().join(names::file(behind, names::SNAPSHOT)),
-            )?;
         }
         self.producers = producers;
         self.load_active()?;

@@ -8,6 +8,7 @@
 //!   anything that was not synced may be lost, in any order, and torn anywhere.
 //! * `fdatasync` makes content and size durable, but not the name of a new file: that takes [`Files::fsync_dir`].
 //! * A rename is atomic: after a power loss the file has the old name or the new one.
+//! * The names in a directory change in order, as with a journal: a power loss undoes the last unsynced changes.
 //! * A failed sync may have dropped the data that it could not write, and the next sync may succeed all the same. So
 //!   the data must be written again before (`log::rewrite`).
 

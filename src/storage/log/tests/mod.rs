@@ -27,6 +27,7 @@ mod diskless;
 mod encryption;
 mod failures;
 mod indexes;
+mod interrupted;
 mod kafka;
 mod manager;
 mod mending;
