@@ -116,6 +116,30 @@ impl Copies {
         found.max_by_key(|(reach, _)| *reach).map(|(_, copy)| copy)
     }
 
+    /// The finished copy behind which a follower begins, if it wants the leader's records from `at` on. The record
+    /// before has the leader epoch `epoch_before`.
+    ///
+    /// After an unclean election a copy may go on with records that the leader lacks. A follower that begins behind it
+    /// is cut, and must begin again. A copy that ends right before `at` has no such records, so it comes first.
+    pub(crate) fn for_follower(
+        &self,
+        at: EpochEntry,
+        epoch_before: LeaderEpoch,
+    ) -> Option<&SegmentCopy> {
+        let last = at.start_offset - 1;
+        let ends_there = |copy: &&SegmentCopy| {
+            copy.end_offset == last
+                && copy.runs().last().is_some_and(|(epoch, _)| epoch == epoch_before)
+        };
+        let may_agree = |copy: &&SegmentCopy| {
+            epoch_before == at.epoch || copy.epochs().any(|entry| entry == at)
+        };
+        self.around(last)
+            .find(ends_there)
+            .or_else(|| self.find(last, epoch_before).filter(may_agree))
+            .or_else(|| self.find(at.start_offset, at.epoch))
+    }
+
     /// The finished copy with the record at `offset` of a log with these epochs. Of several, one that has no other
     /// records behind it is preferred, and then the one that reaches furthest.
     pub fn at(&self, offset: Offset, epochs: &Epochs) -> Option<&SegmentCopy> {

@@ -123,6 +123,23 @@ fn after_an_unclean_election_a_copy_counts_as_far_as_it_agrees() {
 }
 
 #[test]
+fn a_follower_does_not_begin_behind_records_that_its_leader_lacks() {
+    // The leader of epoch 2 had the records of epoch 1 only up to 80, and has copied its own segments.
+    let copies = finished([
+        started(1, 0..100, &[(1, 0)]),
+        started(2, 0..50, &[(1, 0)]),
+        started(3, 50..80, &[(1, 50)]),
+    ]);
+    let chosen = |copies: &Copies, epoch, start_offset| {
+        name(copies.for_follower(EpochEntry { epoch, start_offset }, 1))
+    };
+    assert_eq!([chosen(&copies, 1, 50), chosen(&copies, 2, 80)], [Some(2), Some(3)]);
+    // No copy ends where the leader's segments do.
+    let copies = finished([started(1, 0..70, &[(1, 0)]), started(2, 70..120, &[(1, 70), (2, 80)])]);
+    assert_eq!([chosen(&copies, 1, 50), chosen(&copies, 2, 80)], [Some(1), Some(2)]);
+}
+
+#[test]
 fn the_copy_before_a_log_without_older_epochs_is_of_its_history() {
     let copies = finished([
         started(1, 0..100, &[(0, 0), (1, 50)]),

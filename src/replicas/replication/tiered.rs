@@ -182,12 +182,7 @@ async fn beginning(tier: &Tier, id: &TopicIdPartition, target: Target) -> Result
     let Target { log_start, at, epoch_before } = target;
     let copies =
         tier.copies(id).ok_or_else(|| not_yet("the metadata of the copies is not read yet"))?;
-    // After an unclean election that copy may go on with records that the leader has not. Then it takes the next one.
-    let before = copies.find(at.start_offset - 1, epoch_before).filter(|copy| {
-        let has_next_epoch = copy.epochs().any(|entry| entry == at);
-        copy.end_offset < at.start_offset || epoch_before == at.epoch || has_next_epoch
-    });
-    let copy = before.or_else(|| copies.find(at.start_offset, at.epoch)).ok_or_else(|| {
+    let copy = copies.for_follower(at, epoch_before).ok_or_else(|| {
         not_yet(&format!("no copy has the offset {} of epoch {epoch_before}", at.start_offset - 1))
     })?;
     let (key, offset) = (copies.key(copy), copy.end_offset.saturating_add(1));
