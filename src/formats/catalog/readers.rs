@@ -3,11 +3,9 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use serde_json::Value;
-
 use super::{Catalog, HELD_BYTES_MAX, Refusal, Source};
 use crate::schema::framing::{Frame, SchemaId};
-use crate::schema::{Format, Schema};
+use crate::schema::{Format, JsonText, Schema};
 
 /// The form of decoded records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,7 +24,7 @@ pub struct Decoded {
     /// The format of its schema.
     pub format: Format,
     /// Its content.
-    pub value: Value,
+    pub value: JsonText,
 }
 
 /// The schemas of some ids, or the reasons why they are missing.
@@ -76,10 +74,7 @@ impl Readers {
             || Refusal::invalid(format!("the schema {} was not fetched", id_text(frame.id)));
         let schema = self.0.get(&frame.id).ok_or_else(unknown)?.as_ref().map_err(Refusal::clone)?;
         let (indexes, payload) = frame.payload(schema.format())?;
-        let value = match style {
-            Style::Exact => schema.decode(&indexes, payload)?,
-            Style::Readable => schema.decode_readable(&indexes, payload)?,
-        };
+        let value = schema.decode_text(&indexes, payload, style == Style::Readable)?;
         Ok(Decoded { id: frame.id, format: schema.format(), value })
     }
 }

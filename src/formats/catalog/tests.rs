@@ -78,7 +78,7 @@ fn a_record_is_read_as_it_was_written() {
     let mut readers = Readers::default();
     assert_eq!(now(readers.learn(&catalog, SchemaId::Id(7))), Ok(()));
     let decoded = readers.decode(None, &bytes, Style::Exact).expect("it is whole");
-    assert_eq!(decoded.value, json!({"c": "BLUE"}));
+    assert_eq!(decoded.value.to_string(), r#"{"c":"BLUE"}"#);
     assert!(now(readers.learn(&catalog, SchemaId::Id(8))).is_err());
     let unknown = readers.decode(None, &[0, 0, 0, 0, 8], Style::Exact).expect_err("no schema");
     assert_eq!(unknown.message, "the schema 8: not found");

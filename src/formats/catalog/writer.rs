@@ -71,7 +71,7 @@ impl Writer {
             value.map_err(|error| Refusal::invalid(format!("this is not JSON: {error}")))?;
         let mut bytes = Vec::new();
         write_prefix(SchemaId::Id(self.id), self.format(), &self.indexes, &mut bytes);
-        self.schema.encode(&self.indexes, &value, &mut bytes)?;
+        self.schema.encode_text(&self.indexes, &value, json, &mut bytes)?;
         Ok(bytes)
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! Read this file first, then `framing` (how a record names its schema) and `limits`. Each format has a folder with a
 //! parser, a printer, a comparer and a codec. Avro and JSON Schema share `document` (JSON as Java reads and prints it),
-//! `comparison` (the walk over two schemas), `decimal` and `misfit`.
+//! `comparison` (the walk over two schemas), `decimal` and `misfit`. `spelling` keeps the digits of numbers in records.
 //!
 //! Invariants:
 //! * No input or output, and no clock. A reference is resolved only among the texts that the caller passes in.
@@ -20,6 +20,7 @@ mod limits;
 mod misfit;
 mod protobuf;
 mod record_names;
+mod spelling;
 #[cfg(test)]
 mod tests;
 
@@ -32,6 +33,8 @@ use json::JsonSchema;
 pub use limits::TEXT_BYTES_MAX;
 use protobuf::ProtobufSchema;
 pub use record_names::RecordNames;
+pub use spelling::JsonText;
+use spelling::Rounded;
 
 /// The language of a schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -357,7 +360,7 @@ impl Schema {
     ) -> Result<(), SchemaError> {
         let start = out.len();
         let result = match &self.0 {
-            Parsed::Avro(schema) => schema.encode(value, out),
+            Parsed::Avro(schema) => schema.encode(value, &Rounded::new(), out),
             Parsed::Protobuf(schema) => schema.encode(indexes, value, out),
             Parsed::Json(schema) => schema.encode(value, out),
         };

@@ -10,14 +10,16 @@ use crate::schema::SchemaError;
 use crate::schema::framing::{read_zigzag, write_zigzag};
 use crate::schema::limits::{Budget, VALUE_DEPTH_MAX};
 use crate::schema::misfit::{Misfit, kind_of, short};
+use crate::schema::spelling::Rounded;
 
 pub(super) fn encode(
     schema: &AvroSchema,
     value: &Value,
+    rounded: &Rounded,
     out: &mut Vec<u8>,
 ) -> Result<(), SchemaError> {
     let (start, budget) = (out.len(), Budget::for_payload(usize::MAX));
-    let mut encoder = Encoder { types: &schema.types, out, budget, is_default: false };
+    let mut encoder = Encoder { types: &schema.types, rounded, out, budget, is_default: false };
     encoder.value(schema.root, value, 0)?;
     if schema.is_bare_bytes() {
         let mut bytes = &out[start..];
@@ -30,6 +32,7 @@ pub(super) fn encode(
 
 struct Encoder<'a> {
     types: &'a [Type],
+    rounded: &'a Rounded,
     out: &'a mut Vec<u8>,
     /// It pays for the branches that were tried in vain too.
     budget: Budget,
@@ -140,7 +143,8 @@ impl Encoder<'_> {
 
     fn bytes(&self, this: &Type, value: &Value, size: Option<usize>) -> Result<Vec<u8>, Misfit> {
         if let Some(logical) = this.logical.filter(|_| !self.is_default)
-            && let Some(bytes) = logical.read_bytes(value, size).map_err(Misfit::new)?
+            && let Some(bytes) =
+                logical.read_bytes(value, size, self.rounded).map_err(Misfit::new)?
         {
             return Ok(bytes);
         }

@@ -7,6 +7,7 @@ use serde_json::Value;
 use super::{Kind, Primitive};
 use crate::schema::decimal::Decimal;
 use crate::schema::document::Json;
+use crate::schema::spelling::Rounded;
 
 const DAY_SECONDS: i64 = 86_400;
 /// A JSON number with more digits does not survive a reader that makes it a double.
@@ -128,6 +129,7 @@ impl Logical {
         self,
         value: &Value,
         size: Option<usize>,
+        rounded: &Rounded,
     ) -> Result<Option<Vec<u8>>, String> {
         let (precision, scale, text) = match (self, value) {
             (Self::Uuid, Value::String(text)) if text.len() == 36 => {
@@ -149,7 +151,9 @@ impl Logical {
             _ => return Ok(None),
         };
         let Some(decimal) = Decimal::parse(&text) else { return Ok(None) };
-        if value.is_f64() && decimal.significant_digits() > NUMBER_DIGITS_MAX {
+        // A long number may have been rounded to a short one.
+        let was_long = value.as_f64().is_some_and(|number| rounded.contains(&number.to_bits()));
+        if value.is_f64() && (was_long || decimal.significant_digits() > NUMBER_DIGITS_MAX) {
             return Err(format!(
                 "a decimal of more than {NUMBER_DIGITS_MAX} digits may have been rounded: put it in quotes"
             ));

@@ -24,6 +24,7 @@ use std::collections::{HashMap, HashSet};
 use serde_json::Value;
 
 use super::document::Json;
+use super::spelling::Rounded;
 use super::{Incompatibility, Reference, SchemaError, Strictness};
 use logical::Logical;
 use print::Style;
@@ -219,8 +220,13 @@ impl AvroSchema {
         decode::decode(self, payload, decode::Form::Readable)
     }
 
-    pub(super) fn encode(&self, value: &Value, out: &mut Vec<u8>) -> Result<(), SchemaError> {
-        encode::encode(self, value, out)
+    pub(super) fn encode(
+        &self,
+        value: &Value,
+        rounded: &Rounded,
+        out: &mut Vec<u8>,
+    ) -> Result<(), SchemaError> {
+        encode::encode(self, value, rounded, out)
     }
 
     /// Confluent's serializers write a record whose whole schema is `bytes` without a length.

@@ -31,6 +31,8 @@ pub(super) enum Fractions {
     Double,
     /// As Java's `BigDecimal`: `1.50` stays.
     Exact,
+    /// Every number as it was spelled.
+    Spelled,
 }
 
 impl Json {
@@ -138,6 +140,7 @@ impl Json {
         match self {
             Self::Null => out.push_str("null"),
             Self::Bool(value) => out.push_str(if *value { "true" } else { "false" }),
+            Self::Number(text) if matches!(fractions, Fractions::Spelled) => out.push_str(text),
             Self::Number(text) => write_number(text, fractions, out),
             Self::String(text) => write_string(text, out),
             Self::Array(items) => {

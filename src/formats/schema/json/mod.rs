@@ -112,8 +112,12 @@ impl JsonSchema {
         read_payload(payload).map(Json::into_value)
     }
 
+    pub(super) fn validate(&self, value: &Value) -> Result<(), SchemaError> {
+        validate::validate(self, value)
+    }
+
     pub(super) fn encode(&self, value: &Value, out: &mut Vec<u8>) -> Result<(), SchemaError> {
-        validate::validate(self, value)?;
+        self.validate(value)?;
         serde_json::to_writer(out, value).map_err(|error| SchemaError::invalid(error.to_string()))
     }
 
