@@ -37,6 +37,11 @@ pub(super) fn is_missing(answer: &Response) -> bool {
     answer.status == 404 && !has_code(answer, &["NoSuchBucket"])
 }
 
+/// Whether a 404 is a page of something before the store. Some proxies answer so while the store restarts.
+pub(super) fn is_foreign(answer: &Response) -> bool {
+    answer.status == 404 && !answer.body.trim_ascii().is_empty() && part(answer, "Code").is_none()
+}
+
 /// Whether the file may be missing: S3 does not tell that to users who may not list the bucket. An error about the key
 /// of an encrypted file shows that the file is there.
 pub(super) fn may_be_missing(answer: &Response) -> bool {

@@ -17,7 +17,7 @@ use ring::digest::{Digest, SHA256, digest};
 
 use super::Settings;
 use super::account::{Account, Variables, amazon};
-use super::answer::{has_code, is_busy, is_missing, refusal, region};
+use super::answer::{has_code, is_busy, is_foreign, is_missing, refusal, region};
 use super::credentials::{Credentials, Keys, Source};
 use super::signature::{Headers, Unsigned, encoded, query, signed};
 use crate::clock::Clock;
@@ -224,6 +224,13 @@ impl Link {
             let keys = self.credentials.keys().await?;
             let route = self.route.lock().clone();
             let answer = self.send_once(&route, &keys, &call, is_old).await?;
+            if is_foreign(&answer) {
+                let origin = route.endpoint.url.origin();
+                let why = format!(
+                    "{origin}: the answer is a 404 that is not from a store that speaks S3"
+                );
+                return Err(Error::Unavailable(why).into());
+            }
             self.has_answered.store(true, Ordering::Relaxed);
             *self.latest_keys.lock() = Some(keys.clone());
             if is_busy(&answer) {

@@ -124,6 +124,23 @@ async fn a_busy_store_is_asked_again() {
 }
 
 #[tokio::test]
+async fn the_404_of_a_proxy_is_no_missing_object() {
+    let page = (404, "404 page not found\n");
+    let pages = RefCell::new(Vec::new());
+    with_store(&KEYS, &|_, _| pages.borrow_mut().pop(), async |store| {
+        assert_eq!(store.put("a", "abc".into()).await, Ok(()));
+        pages.replace(vec![page; 4]);
+        assert_eq!(store.get("a", 9).await, Ok("abc".into()));
+    })
+    .await;
+    with_store(&KEYS, &|_, _| Some(page), async |store| {
+        assert!(matches!(store.find("a", None, 9).await, Err(Error::Unavailable(_))));
+        assert_eq!(store.delete(vec!["a".to_owned()]).await.len(), 1);
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn the_store_tells_the_region_of_the_bucket() {
     let rule = |head: &Head, _: &str| {
         (!is_signed_with(head, "/eu-west-1/")).then_some((400, "<Region>eu-west-1</Region>"))
