@@ -52,6 +52,9 @@ pub(super) fn amazon(service: &str, region: &str) -> String {
 /// The settings of a profile in both files. Those among the credentials win.
 fn profile(name: &str, variable: &dyn Fn(&str) -> Option<String>) -> Result<Profile, String> {
     let mut profile = Profile::new();
+    // A pod with a role needs no profile, and may have the `HOME` of another user.
+    let is_spare =
+        variable("AWS_WEB_IDENTITY_TOKEN_FILE").is_some() && variable("AWS_PROFILE").is_none();
     for (named, file) in
         [("AWS_CONFIG_FILE", "config"), ("AWS_SHARED_CREDENTIALS_FILE", "credentials")]
     {
@@ -61,6 +64,7 @@ fn profile(name: &str, variable: &dyn Fn(&str) -> Option<String>) -> Result<Prof
             Ok(Some(text)) => add_section(&mut profile, &text, name),
             Ok(None) => return Err(format!("{path} is neither UTF-8 nor UTF-16")),
             Err(error) if error.kind() == ErrorKind::NotFound => {}
+            Err(_) if is_spare && variable(named).is_none() => {}
             Err(error) => return Err(format!("{path} cannot be read: {error}")),
         }
     }

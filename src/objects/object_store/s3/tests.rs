@@ -357,6 +357,21 @@ fn a_bucket_goes_into_the_host_only_where_it_can() {
 }
 
 #[test]
+fn a_web_identity_needs_no_readable_home() {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    let path = file.path().to_str().expect("a text");
+    // Below a file nobody can read, not even root.
+    let all = [
+        ("HOME", path),
+        ("AWS_ENDPOINT_URL", "http://127.0.0.1:9"),
+        ("AWS_ROLE_ARN", "arn:role/a"),
+        ("AWS_WEB_IDENTITY_TOKEN_FILE", path),
+    ];
+    assert_eq!(address(&all).as_deref(), Ok("http://127.0.0.1:9/backups/a%20b/"));
+    assert!(address(&all[..2]).expect_err("it needs the profile").contains("cannot be read"));
+}
+
+#[test]
 fn profiles_are_those_of_other_tools() {
     let home = tempfile::tempdir().expect("a folder");
     let folder = home.path().join(".aws");
