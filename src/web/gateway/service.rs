@@ -170,7 +170,7 @@ impl Service {
             let protocol = if self.spec.tls.is_some() { "https" } else { "http" };
             return self.rest.answer(head, upload, caller, protocol).await;
         }
-        if head.method == "GET" && head.path == "/metrics" {
+        if matches!(head.method.as_str(), "GET" | "HEAD") && head.path == "/metrics" {
             let body = Page::from(self.spec.registry.families()).to_text().into_bytes();
             let headers = vec![("Content-Type", "text/plain; version=0.0.4".to_owned())];
             return Reply { headers, ..reply(head, Answer { status: 200, body }, None) };
@@ -211,7 +211,10 @@ impl Service {
 /// header that begins with `Sec-`. Node's `fetch` sends a language too, and a mode without a site, as no browser does.
 fn is_browser(head: &Head) -> bool {
     let has = |name: &'static str| head.header(name).is_some();
-    head.header("User-Agent").is_some_and(|agent| agent.starts_with("Mozilla/"))
+    // PowerShell names itself as browsers do.
+    let is_of_browser =
+        |agent: &str| agent.starts_with("Mozilla/") && !agent.contains("PowerShell/");
+    head.header("User-Agent").is_some_and(is_of_browser)
         || has("Sec-Fetch-Site")
         || has("Accept-Language") && !has("Sec-Fetch-Mode")
 }
@@ -275,5 +278,13 @@ mod tests {
         let (mode, site) = (("Sec-Fetch-Mode", "cors"), ("Sec-Fetch-Site", "same-origin"));
         assert!(with(&[agent, language]) && with(&[agent, language, mode, site]));
         assert!(!with(&[agent]) && !with(&[agent, language, mode]));
+    }
+
+    #[test]
+    fn powershell_is_no_browser() {
+        let with = |headers: &[(&str, &str)]| is_browser(&Head::new("GET", "/").with(headers));
+        let agent = ("User-Agent", "Mozilla/5.0 (Windows NT 10.0; en-US) WindowsPowerShell/5.1");
+        assert!(!with(&[agent]) && with(&[("User-Agent", "Mozilla/5.0")]));
+        assert!(with(&[agent, ("Accept-Language", "en")]), "a page may choose this name");
     }
 }
