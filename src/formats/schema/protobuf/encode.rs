@@ -249,13 +249,13 @@ fn scalar<'a>(scalar: Scalar, value: &'a Value, buffer: &'a mut Vec<u8>) -> Resu
     raw.map_or_else(|| expected(&format!("a value of the type {}", scalar.name()), value), Ok)
 }
 
-/// A whole number, also as a string or with an exponent. A float beyond 2^53 has lost digits, and is refused.
+/// A whole number, also as a string or with an exponent. A float from 2^53 on may lack digits, and is refused.
 fn whole(value: &Value) -> Option<i128> {
     let exact = match value {
         Value::String(text) => text.parse().ok(),
         _ => value.as_i64().map(i128::from).or(value.as_u64().map(i128::from)),
     };
-    let is_whole = |number: &f64| number.fract() == 0.0 && number.abs() <= (1_u64 << 53) as f64;
+    let is_whole = |number: &f64| number.fract() == 0.0 && number.abs() < (1_u64 << 53) as f64;
     exact.or_else(|| float(value).filter(is_whole).map(|number| number as i128))
 }
 
@@ -274,4 +274,16 @@ fn base64(value: &Value) -> Result<Vec<u8>> {
     let standard = |text: &str| text.trim_end_matches('=').replace('-', "+").replace('_', "/");
     let bytes = value.as_str().and_then(|text| STANDARD_NO_PAD.decode(standard(text)).ok());
     bytes.map_or_else(|| expected("bytes in base64", value), Ok)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_integer_is_never_rounded() {
+        let read = |json: &str| whole(&serde_json::from_str::<Value>(json).unwrap());
+        assert_eq!(read("9007199254740993"), Some(9_007_199_254_740_993));
+        assert_eq!((read("9007199254740993.0"), read("1e3")), (None, Some(1_000)));
+    }
 }
