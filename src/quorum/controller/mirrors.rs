@@ -411,6 +411,14 @@ impl Machine {
         if let Ok(partition) = partition.parse() {
             return decide_partition(image, (topic.id, partition), mirror, resource);
         }
+        if action == "confirm" {
+            // A copier asks before it writes: its broker's metadata may be old.
+            let known = entry_of(resource, "state").and_then(Mirror::decode);
+            return match known == Some(mirror) {
+                true => Ok(Vec::new()),
+                false => Err(just_changed(&topic.name)),
+            };
+        }
         let stored = mirrors::all_stored(image, &topic);
         let stops: Option<Vec<_>> = stored.into_iter().map(|(_, stored)| stored.stop).collect();
         match (action, mirror.phase, stops) {

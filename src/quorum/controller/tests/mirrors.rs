@@ -147,6 +147,28 @@ fn a_stop_that_loses_confirmed_records_is_not_in_order() {
 }
 
 #[test]
+fn a_copier_with_an_old_state_is_not_confirmed() {
+    let (cluster, fine) = (&mut linked(), ErrorCode::None);
+    let state = |cluster: &Cluster| mirrors::mirror_of(cluster.machine.image(), ID).unwrap();
+    let confirm = |cluster: &mut Cluster, known: &Mirror| {
+        ask(cluster, (REPORT, &ID.to_string()), "confirm", &[("state", known.encode().as_str())])
+    };
+    assert_eq!(start(cluster, "t", "a"), fine);
+    let mirroring = state(cluster);
+    assert_eq!(confirm(cluster, &mirroring), fine);
+    assert_eq!(ask(cluster, (TOPIC, "t"), "stop-now", &[]), fine);
+    let sealing = state(cluster);
+    assert_eq!(confirm(cluster, &mirroring), ErrorCode::InvalidRequest);
+    assert_eq!(confirm(cluster, &sealing), fine);
+    let (at, aborted) = (Point::NOTHING, Vec::new());
+    let stop =
+        Stop { at, own_epoch: 4, source_end: None, aborted, aborted_count: 0, is_sealed: true };
+    assert_eq!(report(cluster, "3", Some(stop)), fine);
+    assert_eq!(ask(cluster, (REPORT, &ID.to_string()), "finish", &[]), fine);
+    assert_eq!(confirm(cluster, &sealing), ErrorCode::InvalidRequest);
+}
+
+#[test]
 fn a_secret_goes_to_no_other_server_without_being_known() {
     let (cluster, link) = (&mut linked(), (LINK, "east"));
     let (secret, moved) = (("sasl.jaas.config", "hush"), ("bootstrap.servers", "b:1"));

@@ -90,10 +90,13 @@ async fn finish_stops(context: &Context, link: &Link, copier: &Copier<'_>) {
     let mut shown = context.shown.subscribe();
     loop {
         let all = topics(context, &context.image(), link);
-        let sealed: Vec<_> = all.into_iter().filter(Topic::is_sealed).collect();
+        let mut sealed: Vec<_> = all.into_iter().filter(Topic::is_sealed).collect();
         // The logs of these topics are final, and no client has written yet. A stop in order has had its last round.
         let sudden = sealed.iter().filter(|topic| !topic.mirror.is_in_order);
-        copier.before_fail_over(&sudden.map(Topic::mirrored).collect::<Vec<_>>()).await;
+        let sudden: Vec<_> = sudden.map(Topic::mirrored).collect();
+        if !copier.before_fail_over(&sudden).await {
+            sealed.retain(|topic| topic.mirror.is_in_order);
+        }
         let reports = sealed.iter().map(|topic| topic.report("finish", None)).collect();
         leading::send(context, reports).await;
         let _ = timeout(PAUSES[1], shown.changed()).await;

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::coordinators::{self, Listed, Offsets, Wanted};
+use super::fence::{Fence, is_current};
 use super::machine::{self, Arrived, Ceiling, Written};
 use super::{BATCH, Ended, Mirrored, Occasion, Round, at_home, at_source};
 use crate::api::context::Context;
@@ -32,16 +33,20 @@ pub(super) fn awaits_rewind(image: &Image, topic: &TopicImage) -> bool {
         && aligned(image, topic).len() == topic.partitions.len()
 }
 
-/// Whether the topic is in the state in which the round has found it.
-fn is_current(context: &Context, (topic, mirror): &Mirrored) -> bool {
-    mirrors::mirror_of(&context.image(), topic.id).as_ref() == Some(mirror)
-}
-
 /// Removes the offsets of topics that have moved on: after a stop they belong to this cluster's consumers.
-fn keep_current(context: &Context, topics: &BTreeMap<&str, &Mirrored>, offsets: &mut Offsets) {
-    offsets.retain(|place, _| {
-        topics.get(place.topic.as_str()).is_some_and(|topic| is_current(context, topic))
-    });
+async fn keep_current(
+    context: &Context,
+    fence: &mut Fence,
+    topics: &BTreeMap<&str, &Mirrored>,
+    offsets: &mut Offsets,
+) -> Ended {
+    let current = |place: &TopicPartition| {
+        topics.get(place.topic.as_str()).copied().filter(|topic| is_current(context, topic))
+    };
+    let touched: Vec<&Mirrored> = offsets.keys().filter_map(current).collect();
+    fence.pass(context, &touched).await?;
+    offsets.retain(|place, _| current(place).is_some());
+    Ok(())
 }
 
 fn by_name(topics: &[Mirrored]) -> BTreeMap<&str, &Mirrored> {
@@ -75,7 +80,7 @@ fn ceilings(image: &Image, topics: &[Mirrored]) -> BTreeMap<TopicPartition, Ceil
 pub(super) async fn rewind(
     context: &Context,
     link: &Link,
-    here: &mut Cluster,
+    (here, fence): (&mut Cluster, &mut Fence),
     topics: &[Mirrored],
     written: &Written,
 ) -> Ended {
@@ -97,7 +102,7 @@ pub(super) async fn rewind(
                     let back = machine::rewound(one, copy == Some(one.offset), *ceiling);
                     changes.extend(back.map(|back| (place.clone(), back)));
                 }
-                keep_current(context, &known, &mut changes);
+                keep_current(context, fence, &known, &mut changes).await?;
                 let done = match changes.is_empty() {
                     true => ours.map(drop),
                     false => coordinators::write(here, (kind, &group), &changes).await.map(drop),
@@ -172,8 +177,9 @@ pub(super) async fn copy(round: &mut Round<'_>, all: &[Mirrored], written: &mut 
     if all.is_empty() {
         return Ok(());
     }
+    let home = (&mut round.here, &mut round.fence);
     if round.occasion != Occasion::FailOver
-        && let Err(why) = rewind(round.context, round.link, &mut round.here, all, written).await
+        && let Err(why) = rewind(round.context, round.link, home, all, written).await
     {
         round.outcome.problem = Some(why);
     }
@@ -245,7 +251,7 @@ async fn copy_some(
                 written.set(&group, &place, generation, one.offset);
             }
         }
-        keep_current(round.context, &scope.topics, &mut changes);
+        keep_current(round.context, &mut round.fence, &scope.topics, &mut changes).await?;
         if changes.is_empty() {
             continue;
         }

@@ -7,11 +7,12 @@
 //!
 //! * All changes here are requests of the link's owner. So a link gives nobody a right.
 //! * A stop in order is sealed only after a round that has compared the offsets of all groups with the final logs.
-//! * No offset is written for a topic whose phase has changed since the round began.
+//! * No offset is written for a topic whose phase has changed since the round began. `fence` asks the controller.
 //! * No ACL, quota or schema is deleted, and no schema is replaced.
 
 mod access;
 mod coordinators;
+mod fence;
 mod groups;
 mod machine;
 pub(super) mod owner;
@@ -26,6 +27,7 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
 
+use self::fence::Fence;
 use super::source::{self, Missing};
 use crate::api::context::Context;
 use crate::api::schemas::Registry;
@@ -70,6 +72,7 @@ struct Round<'a> {
     occasion: Occasion,
     source: Cluster,
     here: Cluster,
+    fence: Fence,
     outcome: Outcome,
 }
 
@@ -188,15 +191,19 @@ impl<'a> Copier<'a> {
         self.round(Occasion::StopInOrder, topics).await
     }
 
-    /// The last round of topics that are stopped at once. It ends soon, also without a source.
-    pub(super) async fn before_fail_over(&self, topics: &[Mirrored]) {
+    /// The last round of topics that are stopped at once. It ends soon, also without a source. Returns whether
+    /// their stop may be finished: not while offsets lie behind it only because the controller was away.
+    pub(super) async fn before_fail_over(&self, topics: &[Mirrored]) -> bool {
         if !topics.is_empty() {
             // A round that waits for a dead source may have the lock. It writes nothing more for these topics.
             let (written, none) = (self.written.try_lock().ok(), machine::Written::default());
-            self.rewind(topics, written.as_deref().unwrap_or(&none)).await;
+            if !self.rewind(topics, written.as_deref().unwrap_or(&none)).await {
+                return false;
+            }
             drop(written);
             self.round(Occasion::FailOver, topics).await;
         }
+        true
     }
 
     /// Whether no partition of `topics` that this broker leads has heard from the source lately.
@@ -225,13 +232,15 @@ impl<'a> Copier<'a> {
         Registry::of(self.context.clone()).cluster(&owner::of(self.link), client_id)
     }
 
-    /// Moves offsets back that lie behind a cut or a stop. It needs no source.
-    async fn rewind(&self, topics: &[Mirrored], written: &machine::Written) {
-        let mut here = self.here();
-        let work = Box::pin(groups::rewind(self.context, self.link, &mut here, topics, written));
+    /// Moves offsets back that lie behind a cut or a stop. It needs no source. False if the fence has held it up.
+    async fn rewind(&self, topics: &[Mirrored], written: &machine::Written) -> bool {
+        let (mut here, mut fence) = (self.here(), Fence::default());
+        let home = (&mut here, &mut fence);
+        let work = Box::pin(groups::rewind(self.context, self.link, home, topics, written));
         if let Err(why) = until(Instant::now() + FAIL_OVER_MAX, work).await {
             self.note(Part::Groups, Outcome { problem: Some(why), ..Outcome::default() });
         }
+        !fence.is_closed
     }
 
     /// Returns whether the offsets of all groups have arrived.
@@ -250,8 +259,8 @@ impl<'a> Copier<'a> {
                 return false;
             }
         };
-        let (here, outcome) = (self.here(), Outcome::default());
-        let mut round = Round { context, link, occasion, source, here, outcome };
+        let (here, fence, outcome) = (self.here(), Fence::default(), Outcome::default());
+        let mut round = Round { context, link, occasion, source, here, fence, outcome };
         for part in parts {
             let end = match occasion {
                 Occasion::FailOver => began + FAIL_OVER_MAX,

@@ -1,5 +1,6 @@
 //! Starts the mirrors of the source's new topics, and copies the settings of mirrored ones.
 
+use super::fence::is_current;
 use super::machine::{self, PORTABLE};
 use super::{BATCH, Ended, Mirrored, Round, at_home, at_source};
 use crate::client::ClientError;
@@ -59,14 +60,12 @@ pub(super) async fn copy_settings(round: &mut Round<'_>, topics: &[Mirrored]) ->
         let request =
             DescribeConfigsRequest { resources: resources.collect(), ..Default::default() };
         let results = round.source.ask(&request).await.map_err(at_source)?.results;
-        let (image, mut changed) = (round.context.image(), Vec::new());
+        let (image, mut changed, mut touched) = (round.context.image(), Vec::new(), Vec::new());
         for result in results {
             let resource_name = result.resource_name;
             // The source may name any topic, and a topic may have been stopped since.
-            let is_meant = some.iter().any(|(topic, _)| *topic.name == *resource_name);
-            if !is_meant || !mirrors::is_mirrored(&image, &resource_name) {
-                continue;
-            }
+            let meant = some.iter().find(|(topic, _)| *topic.name == *resource_name);
+            let Some(meant) = meant.filter(|it| is_current(round.context, it)) else { continue };
             round.outcome.seen += 1;
             if let Err(error) = ClientError::check(result.error_code, result.error_message) {
                 round.fail(&resource_name, at_source(error));
@@ -84,6 +83,7 @@ pub(super) async fn copy_settings(round: &mut Round<'_>, topics: &[Mirrored]) ->
             };
             let configs: Vec<_> = changes.into_iter().map(config).collect();
             if !configs.is_empty() {
+                touched.push(meant);
                 changed.push(AlterConfigsResource {
                     resource_type,
                     resource_name,
@@ -92,6 +92,7 @@ pub(super) async fn copy_settings(round: &mut Round<'_>, topics: &[Mirrored]) ->
                 });
             }
         }
+        round.fence.pass(round.context, &touched).await?;
         alter(round, changed).await?;
     }
     Ok(())

@@ -1,0 +1,64 @@
+//! Keeps a copier with old metadata from writing.
+//!
+//! A broker that is cut off from the controller still takes itself for the steward, and its topics for mirrored. Another
+//! one may have finished their stop. The coordinators cannot tell, so the controller confirms a topic's state first.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout};
+
+use super::{BATCH, Ended, Mirrored};
+use crate::api::context::Context;
+use crate::client::mirrors::{REPORT, resource_with};
+use crate::metadata::mirrors;
+use crate::types::TopicId;
+use crate::wire::messages::incremental_alter_configs::IncrementalAlterConfigsRequest;
+
+/// How long a confirmation counts. It is far less than the time until another broker is the steward.
+const LEASE: Duration = Duration::from_millis(500);
+/// The time limit for the controller.
+const ANSWER_MAX: Duration = Duration::from_secs(5);
+
+/// Whether this broker's metadata has the topic in the state in which the round has found it.
+pub(super) fn is_current(context: &Context, (topic, mirror): &Mirrored) -> bool {
+    mirrors::mirror_of(&context.image(), topic.id).as_ref() == Some(mirror)
+}
+
+/// The confirmations of one round.
+#[derive(Default)]
+pub(super) struct Fence {
+    valid_until: BTreeMap<TopicId, Instant>,
+    /// Whether the last question was refused, or has no answer.
+    pub(super) is_closed: bool,
+}
+
+impl Fence {
+    /// Fails unless the controller has all of `topics` in the states in which the round has found them.
+    pub(super) async fn pass(&mut self, context: &Context, topics: &[&Mirrored]) -> Ended {
+        let (now, mut due) = (Instant::now(), BTreeMap::new());
+        for (topic, mirror) in topics.iter().copied() {
+            if self.valid_until.get(&topic.id).is_none_or(|end| *end <= now) {
+                due.entry(topic.id).or_insert_with(|| mirror.encode());
+            }
+        }
+        for some in Vec::from_iter(due).chunks(BATCH) {
+            let resources = some.iter().map(|(id, state)| {
+                let state = [("state", Some(state.clone()))];
+                resource_with((REPORT, &id.to_string()), "confirm", state)
+            });
+            let resources = resources.collect();
+            let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
+            self.is_closed = true;
+            let Ok(Ok(answer)) = timeout(ANSWER_MAX, context.controller.send(request)).await else {
+                return Err("No controller confirms the state of the topics.".to_owned());
+            };
+            if answer.responses.iter().any(|one| one.error_code != 0) {
+                return Err("A topic has changed, and this broker does not know it yet.".to_owned());
+            }
+            self.is_closed = false;
+            self.valid_until.extend(some.iter().map(|(id, _)| (*id, now + LEASE)));
+        }
+        Ok(())
+    }
+}
