@@ -22,8 +22,10 @@ fn put(text: &mut String, name: &str, value: Option<impl Display>) {
     }
 }
 
-fn shortened(reason: Option<&str>) -> Option<String> {
-    reason.map(|reason| reason.chars().take(REASON_CHARS_MAX).collect())
+/// A reason as one short line. It may quote the source, whose control characters must reach no terminal and no log.
+pub fn plain_reason(reason: &str) -> String {
+    let each = reason.chars().take(REASON_CHARS_MAX);
+    each.map(|one| if one.is_control() { ' ' } else { one }).collect()
 }
 
 /// How far a mirrored topic has come. It refuses writes in all phases but the last.
@@ -163,7 +165,7 @@ impl Stored {
     pub fn encode(&self) -> String {
         let mut text = String::new();
         put(&mut text, "keep", self.keep.map(Point::text));
-        put(&mut text, "failure", shortened(self.failure.as_deref()));
+        put(&mut text, "failure", self.failure.as_deref().map(plain_reason));
         if let Some(stop) = &self.stop {
             let listed = stop.aborted.iter().take(ABORTED_LISTED_MAX);
             let listed: Vec<_> = listed.map(|(id, first)| format!("{id}@{first}")).collect();
@@ -285,7 +287,7 @@ impl Status {
         put(&mut text, "source.end", self.source_end);
         put(&mut text, "lag.ms", self.lag_ms);
         put(&mut text, "contact.at", self.contact_at);
-        put(&mut text, "problem", shortened(self.problem.as_deref()));
+        put(&mut text, "problem", self.problem.as_deref().map(plain_reason));
         put(&mut text, "fencing", Some(self.is_fencing));
         put(&mut text, "bytes", Some(self.bytes));
         text
@@ -341,5 +343,15 @@ mod tests {
         assert_eq!(Status::decode(2, &status.encode()), status);
         let forged = Stored { failure: Some("a\nkeep=1@1".to_owned()), ..Stored::default() };
         assert_eq!(Stored::decode(&forged.encode()).keep, None);
+    }
+
+    #[test]
+    fn reasons_lose_their_control_characters() {
+        let reason = Some("a\u{1b}[2J\u{9b}b\u{7}".to_owned());
+        let stored = Stored { failure: reason.clone(), ..Stored::default() };
+        let text = Status { stored, problem: reason, ..Status::default() }.encode();
+        let status = Status::decode(0, &text);
+        assert_eq!(status.problem.as_deref(), Some("a [2J b "));
+        assert_eq!(status.stored.failure, status.problem);
     }
 }

@@ -7,7 +7,9 @@ use parking_lot::Mutex;
 
 use super::Progress;
 use crate::api::context::Context;
-use crate::client::mirrors::state::{ABORTED_LISTED_MAX, Mirror, Phase, Stop, Stored};
+use crate::client::mirrors::state::{
+    ABORTED_LISTED_MAX, Mirror, Phase, Stop, Stored, plain_reason,
+};
 use crate::client::mirrors::{REPORT, resource_with};
 use crate::error::{Error, ErrorCode};
 use crate::log::Log;
@@ -100,7 +102,7 @@ impl Led {
 
     /// Gives the partition up until somebody recovers it.
     pub(super) fn fail(&self, why: String) -> Halt {
-        tracing::error!(partition = %self.replica.name, %why, "the mirror has failed");
+        tracing::error!(partition = %self.replica.name, why = %plain_reason(&why), "the mirror has failed");
         Halt::Report(Box::new(Stored { failure: Some(why), ..Stored::clone(&self.stored) }), 0)
     }
 
@@ -181,7 +183,7 @@ impl Led {
             Halt::Problem(why) => {
                 let before = self.progress.lock().problem.replace(why.clone());
                 if before.is_none() {
-                    tracing::info!(partition = %self.replica.name, %why, "the mirror waits");
+                    tracing::info!(partition = %self.replica.name, why = %plain_reason(&why), "the mirror waits");
                 }
             }
             Halt::Report(stored, epoch_min) => {

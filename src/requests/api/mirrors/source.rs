@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::machine;
 use crate::api::context::Context;
 use crate::client::mirrors::link::{BOOTSTRAP, Link};
-use crate::client::mirrors::state::{Described, Mirror, Phase, Point, Stored};
+use crate::client::mirrors::state::{Described, Mirror, Phase, Point, Stored, plain_reason};
 use crate::client::{self, ClientError, Cluster, Protection, Route, Security};
 use crate::config::{Config, java_switch};
 use crate::error::{ApiError, ErrorCode};
@@ -126,7 +126,8 @@ pub(super) struct Plan {
 }
 
 fn unanswered(error: ClientError) -> ApiError {
-    ApiError::new(ErrorCode::InvalidRequest, format!("The source cannot be asked: {error}"))
+    let text = plain_reason(&format!("The source cannot be asked: {error}"));
+    ApiError::new(ErrorCode::InvalidRequest, text)
 }
 
 fn refused(text: String) -> ApiError {

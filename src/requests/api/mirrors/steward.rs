@@ -14,7 +14,7 @@ use super::leading;
 use super::source::{self, Missing};
 use crate::api::context::Context;
 use crate::client::mirrors::link::Link;
-use crate::client::mirrors::state::{Mirror, Phase, Stop};
+use crate::client::mirrors::state::{Mirror, Phase, Stop, plain_reason};
 use crate::client::mirrors::{ACTION, REPORT, entry_of, resource_with};
 use crate::client::{Cluster, offsets};
 use crate::metadata::topics::TopicImage;
@@ -121,6 +121,7 @@ async fn follow_source(context: &Context, link: &Link, copier: &Copier<'_>) {
         if let Some(cluster) = source.as_mut().filter(|_| !all.is_empty())
             && let Err(why) = look(context, cluster, copier, &all).await
         {
+            let why = plain_reason(&why);
             tracing::info!(link = %link.name, %why, "the source of a mirror cannot be asked");
             source = None;
             sleep(PAUSES[1]).await;

@@ -33,7 +33,7 @@ use crate::api::context::Context;
 use crate::api::schemas::Registry;
 use crate::client::mirrors::copier::{Outcome, Part};
 use crate::client::mirrors::link::{Link, QUOTAS, SCHEMAS, SYNC_MS};
-use crate::client::mirrors::state::{Mirror, Phase};
+use crate::client::mirrors::state::{Mirror, Phase, plain_reason};
 use crate::client::{ClientError, Cluster};
 use crate::metadata::mirrors;
 use crate::metadata::topics::TopicImage;
@@ -50,7 +50,6 @@ const GREETING_MAX: Duration = Duration::from_secs(1);
 const TICK: Duration = Duration::from_secs(1);
 /// The most groups, topics, ACLs or quotas in one request.
 const BATCH: usize = 100;
-const PROBLEM_CHARS_MAX: usize = 500;
 
 /// A topic of the link, as it was when a round began.
 pub(super) type Mirrored = (Arc<TopicImage>, Mirror);
@@ -290,11 +289,7 @@ impl<'a> Copier<'a> {
     }
 
     fn note(&self, part: Part, mut outcome: Outcome) {
-        let plain = |why: String| -> String {
-            let each = why.chars().take(PROBLEM_CHARS_MAX);
-            each.map(|one| if one.is_control() { ' ' } else { one }).collect()
-        };
-        outcome.problem = outcome.problem.map(plain);
+        outcome.problem = outcome.problem.as_deref().map(plain_reason);
         outcome.at = self.context.clock.now();
         let (links, name) = (mirrors::links(&self.context.image()), &self.link.name);
         let mut all = self.context.mirrors.copied.lock();

@@ -8,11 +8,11 @@ mod look;
 mod tests;
 
 use super::command::{self, FAILED, Failure};
+use super::mirrors::{escaped, say};
 use super::takeover::check::report::{Level, Report};
 use super::{mirrors, schemas};
 use crate::cli::argparse::{Parsed, Program};
 use crate::cli::clients::registry;
-use crate::cli::say;
 use crate::client::mirrors::link::BOOTSTRAP;
 use crate::client::{self, Cluster};
 use look::{Asked, Schemas};
@@ -22,7 +22,7 @@ const TOOL: Program =
 
 /// Runs the command and returns the exit code.
 pub(in crate::cli) fn run(args: &[String]) -> i32 {
-    command::run(&TOOL, args, check)
+    command::run(&TOOL, args, async |parsed, cluster| check(parsed, cluster).await.map_err(escaped))
 }
 
 async fn check(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {

@@ -17,7 +17,6 @@ use serde_json::{Value, json};
 use super::command::{self, FAILED, Failure};
 use crate::cli::argparse::{Parsed, Program};
 use crate::cli::tool::{self, IncludeList, Properties};
-use crate::cli::{complain, say};
 use crate::client::Cluster;
 use crate::client::mirrors::link::{BOOTSTRAP, Link};
 use crate::client::mirrors::state::{Described, Phase};
@@ -53,7 +52,22 @@ const SOURCE_PATIENCE: Duration = Duration::from_secs(10);
 
 /// Runs the command and returns the exit code.
 pub(in crate::cli) fn run(args: &[String]) -> i32 {
-    command::run(&TOOL, args, act)
+    command::run(&TOOL, args, async |parsed, cluster| act(parsed, cluster).await.map_err(escaped))
+}
+
+/// A failure that may quote the source.
+pub(super) fn escaped(failure: Failure) -> Failure {
+    Failure { why: report::escaped(&failure.why), ..failure }
+}
+
+/// Writes a text that may quote the source to standard output.
+pub(super) fn say(text: &str) {
+    crate::cli::say(&report::escaped(text));
+}
+
+/// The same for standard error.
+fn complain(text: &str) {
+    crate::cli::complain(&report::escaped(text));
 }
 
 /// The action of a command line whose other options fit it.

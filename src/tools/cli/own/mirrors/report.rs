@@ -17,6 +17,19 @@ pub(in crate::cli::own) const LAGGING_MS: Millis = 60_000;
 /// The state of a link's copier, or the reason why it is unknown.
 pub(super) type Copier = Result<CopierStatus, String>;
 
+/// A text whose control characters are written as in JSON, except the ends of lines. Names and errors of the source
+/// must not steer the terminal. JSON keeps its meaning.
+pub(in crate::cli::own) fn escaped(text: &str) -> String {
+    let mut shown = String::with_capacity(text.len());
+    for letter in text.chars() {
+        match letter.is_control() && letter != '\n' {
+            true => shown.push_str(&format!("\\u{:04x}", u32::from(letter))),
+            false => shown.push(letter),
+        }
+    }
+    shown
+}
+
 /// A table without blanks at the ends of its lines.
 pub(super) fn columns(heads: &[&str], rows: &[Vec<String>]) -> String {
     let table = tool::table(heads, rows);

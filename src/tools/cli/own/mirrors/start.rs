@@ -6,9 +6,8 @@ use std::time::Instant;
 use serde_json::json;
 
 use super::loss::{self, Cut};
-use super::{Choice, PAUSE, SPREAD_MAX, is_private, print};
+use super::{Choice, PAUSE, SPREAD_MAX, complain, is_private, print};
 use crate::cli::argparse::Parsed;
-use crate::cli::complain;
 use crate::cli::own::command::{self, FAILED, Failure};
 use crate::client::mirrors::link::Link;
 use crate::client::mirrors::state::{Described, Phase};

@@ -2,9 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use super::{PAUSE, change_each, chosen, loss, print, report};
+use super::{PAUSE, change_each, chosen, complain, loss, print, report};
 use crate::cli::argparse::Parsed;
-use crate::cli::complain;
 use crate::cli::own::command::{self, FAILED, Failure};
 use crate::client::Cluster;
 use crate::client::mirrors::state::Described;

@@ -120,3 +120,12 @@ fn a_description_has_states_and_no_secrets() {
     assert_eq!(json["topics"][0]["partitions"][0]["lag"], 0);
     assert!(!format!("{text}{json}").contains("hush"));
 }
+
+#[test]
+fn texts_of_the_source_steer_no_terminal() {
+    let name = "g\u{1b}[2J\r\u{9b}\u{e9}\n";
+    assert_eq!(report::escaped(name), "g\\u001b[2J\\u000d\\u009b\u{e9}\n");
+    let shown = report::escaped(&json!(name).to_string());
+    assert!(!shown.contains(char::is_control), "{shown}");
+    assert_eq!(serde_json::from_str::<String>(&shown).expect("JSON"), name);
+}
