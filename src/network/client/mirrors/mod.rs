@@ -29,7 +29,7 @@ pub const TOPIC: i8 = 101;
 /// The kind of a broker's report: of a topic by its id, or of a partition by `id:number`. It is described by the
 /// name of a link, for the last round of its copier.
 pub const REPORT: i8 = 102;
-/// The kind of the records that a start would remove, by `link:topic`.
+/// The kind of the records that a start would remove, by `link:topic`; those of a recovery by `:topic`.
 pub const PREVIEW: i8 = 103;
 
 /// The entry that names the change.
@@ -274,6 +274,14 @@ pub async fn describe(
         }
     }
     Ok(topics)
+}
+
+/// The number of offsets that [`Action::RecoverAndTruncate`] would remove from each partition that is not cut yet.
+pub async fn preview_recovery(
+    cluster: &mut Cluster,
+    topic: &str,
+) -> Result<BTreeMap<PartitionId, i64>, ClientError> {
+    preview(cluster, "", topic).await
 }
 
 /// The number of offsets that [`start`] would remove from each partition of a topic; none of a missing topic.

@@ -220,15 +220,24 @@ async fn entries(call: &Call, resource: &DescribeConfigsResource) -> Result<Entr
     Ok(entries)
 }
 
-/// The records that each partition would lose; no number for those that other brokers lead.
+/// The records that each partition would lose by a start, or without a link by a recovery; no number for those that
+/// other brokers lead.
 async fn preview(context: &Context, image: &Image, name: &str) -> Result<Entries, ApiError> {
     let (link, name) = name.split_once(':').ok_or_else(|| invalid("The name is link:topic."))?;
-    let topic = image.topics.by_name(name).filter(|_| !mirrors::is_mirrored(image, name));
+    let is_recovery = link.is_empty();
+    let topic = image.topics.by_name(name);
+    let topic = topic.filter(|_| mirrors::is_mirrored(image, name) == is_recovery);
     let Some(topic) = topic else { return Ok(Entries::new()) };
-    let plan = source::plan(context, image, link, name).await?;
+    let kept: Vec<_> = match is_recovery {
+        true => mirrors::all_stored(image, topic).into_iter().map(|it| it.1.keep).collect(),
+        false => {
+            source::plan(context, image, link, name).await?.keep.into_iter().map(Some).collect()
+        }
+    };
     let (ids, mut entries): (Vec<_>, _) =
         (topic.registrations().map(|(id, _)| id).collect(), Entries::new());
-    for (id, keep) in ids.into_iter().zip(plan.keep) {
+    for (id, keep) in ids.into_iter().zip(kept) {
+        let Some(keep) = keep else { continue };
         let lost = match context.partitions.get(&id).filter(|replica| replica.leads()) {
             Some(replica) => replica.with_log(move |log| settling::loss(log, keep).1).await.ok(),
             None => None,

@@ -1,4 +1,6 @@
-//! Says what a stop waits for, what it has lost, and what a start would cut. Pure.
+//! Says what a stop waits for, what it has lost, and what a start or a recovery would cut. Pure.
+
+use std::collections::BTreeMap;
 
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -18,14 +20,36 @@ pub(super) struct Cut {
     pub(super) records: i64,
 }
 
-/// The cuts of a start, which is allowed to make them or not.
-pub(super) fn cuts(cuts: &[Cut], is_allowed: bool) -> String {
+impl Cut {
+    /// The cuts in the preview of a topic.
+    pub(super) fn all(topic: &str, lost: BTreeMap<PartitionId, i64>) -> Vec<Self> {
+        let lost = lost.into_iter().filter(|(_, records)| *records > 0);
+        lost.map(|(partition, records)| Self { topic: topic.to_owned(), partition, records })
+            .collect()
+    }
+}
+
+fn cut_lines(cuts: &[Cut], is_allowed: bool) -> String {
     let verb = if is_allowed { "loses" } else { "would lose" };
     let line = |Cut { topic, partition, records }: &Cut| {
         let noun = if *records == 1 { "record" } else { "records" };
         format!("{topic}-{partition} {verb} its last {records} {noun}, which the source lacks\n")
     };
-    let mut text = cuts.iter().map(line).collect::<Vec<_>>().concat();
+    cuts.iter().map(line).collect::<Vec<_>>().concat()
+}
+
+/// The cuts of a recovery, which makes them or not.
+pub(super) fn of_recovery(cuts: &[Cut], is_allowed: bool) -> String {
+    let mut text = cut_lines(cuts, is_allowed);
+    if !is_allowed && !cuts.is_empty() {
+        text.push_str("save what you need: --recover --truncate cuts them\n");
+    }
+    text
+}
+
+/// The cuts of a start, which is allowed to make them or not.
+pub(super) fn cuts(cuts: &[Cut], is_allowed: bool) -> String {
+    let mut text = cut_lines(cuts, is_allowed);
     if !is_allowed {
         text.push_str("nothing is started or cut: save what you need, then add --truncate\n");
     }

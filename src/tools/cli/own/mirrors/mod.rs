@@ -1,8 +1,9 @@
 //! `vltava cluster-mirrors`: the links to other clusters and their topics, with the actions of KIP-1279.
 //!
-//! `start` and `stop` have the two actions that take several steps. `report` and `loss` make the output, and are pure.
+//! `start`, `stop` and `recover` are the actions with several steps. `report` and `loss` make the output, and are pure.
 
 mod loss;
+mod recover;
 pub(super) mod report;
 mod start;
 mod stop;
@@ -32,7 +33,7 @@ const ACTIONS: [&str; 10] = [
 ];
 const OF_TOPICS: &[&str] = &["start", "stop", "pause", "resume", "recover", "describe"];
 /// The options that only some actions have. `--delete --topics t` must not delete the whole link.
-const OWNERS: [(&str, &[&str]); 10] = [
+const OWNERS: [(&str, &[&str]); 11] = [
     ("mirror-config", &["create", "alter"]),
     ("delete-config", &["alter"]),
     ("topics", OF_TOPICS),
@@ -42,6 +43,7 @@ const OWNERS: [(&str, &[&str]); 10] = [
     ("source-config", &["start"]),
     ("now", &["stop"]),
     ("truncate", &["start", "recover"]),
+    ("dry-run", &["recover"]),
     ("timeout", &["stop"]),
 ];
 /// The time until all brokers know a change.
@@ -101,11 +103,7 @@ async fn act(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
         "stop" => return stop::stop(parsed, cluster, name).await,
         "pause" => return change(parsed, cluster, Action::Pause, "paused").await,
         "resume" => return change(parsed, cluster, Action::Resume, "resumed").await,
-        "recover" => {
-            let cuts = parsed.has("truncate");
-            let action = if cuts { Action::RecoverAndTruncate } else { Action::Recover };
-            return change(parsed, cluster, action, "retried").await;
-        }
+        "recover" => return recover::recover(parsed, cluster).await,
         "create" => {
             let settings = properties(parsed, "mirror-config")?.into_iter().collect();
             mirrors::create(cluster, &Link { name: name.to_owned(), settings }).await?;
@@ -261,18 +259,24 @@ async fn change_each(cluster: &mut Cluster, topics: &[Described], action: Action
     changed
 }
 
-async fn change(
-    parsed: &Parsed,
-    cluster: &mut Cluster,
-    action: Action,
-    done: &str,
-) -> Result<i32, Failure> {
+/// The topics that the command line names, and that are not stopped. There is at least one.
+async fn live_topics(parsed: &Parsed, cluster: &mut Cluster) -> Result<Vec<Described>, Failure> {
     let name = link(cluster, parsed.value("mirror").unwrap_or_default()).await?.name;
     let mut topics = chosen(parsed, mirrors::stored(cluster, None).await?)?;
     topics.retain(|one| one.mirror.phase != Phase::Stopped);
     if topics.is_empty() {
         return Err(Failure::new(format!("cluster mirror '{name}' mirrors no such topic")));
     }
+    Ok(topics)
+}
+
+async fn change(
+    parsed: &Parsed,
+    cluster: &mut Cluster,
+    action: Action,
+    done: &str,
+) -> Result<i32, Failure> {
+    let topics = live_topics(parsed, cluster).await?;
     let changed = change_each(cluster, &topics, action).await;
     let lines: Vec<_> = changed.iter().map(|topic| format!("{done} {topic}\n")).collect();
     print(parsed, &json!({done: changed}), &lines.concat());

@@ -31,12 +31,7 @@ pub(super) async fn start(
     for topic in &topics {
         let lost = once_known(cluster, async |it| mirrors::preview(it, name, topic).await).await;
         let lost = lost.map_err(|error| Failure::new(format!("{topic}: {error}")))?;
-        let lost = lost.into_iter().filter(|(_, records)| *records > 0);
-        cuts.extend(lost.map(|(partition, records)| Cut {
-            topic: topic.clone(),
-            partition,
-            records,
-        }));
+        cuts.extend(Cut::all(topic, lost));
     }
     let (is_allowed, mut started) = (cuts.is_empty() || options.truncate, Vec::new());
     if is_allowed {

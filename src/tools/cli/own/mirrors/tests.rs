@@ -129,3 +129,17 @@ fn texts_of_the_source_steer_no_terminal() {
     assert!(!shown.contains(char::is_control), "{shown}");
     assert_eq!(serde_json::from_str::<String>(&shown).expect("JSON"), name);
 }
+
+#[test]
+fn a_recovery_names_its_cuts() {
+    assert_eq!(
+        action_of(&parsed("--recover --mirror m --truncate --dry-run")).ok(),
+        Some("recover")
+    );
+    assert!(action_of(&parsed("--delete --mirror m --dry-run")).is_err());
+    let cuts = loss::Cut::all("t", [(0, 0), (1, 3)].into());
+    let (done, shown) = (loss::of_recovery(&cuts, true), loss::of_recovery(&cuts, false));
+    assert_eq!(done, "t-1 loses its last 3 records, which the source lacks\n");
+    assert!(shown.starts_with("t-1 would lose") && shown.contains("--truncate"), "{shown}");
+    assert_eq!(loss::of_recovery(&[], false), "");
+}
