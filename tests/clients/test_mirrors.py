@@ -1,10 +1,13 @@
-"""Cluster mirrors with real clients: the short form of scripts/mirror-drill, and a link that logs in."""
+"""Cluster mirrors with real clients: the short form of scripts/mirror-drill, a link that logs in, and a pause."""
 
+import socket
 from pathlib import Path
 
 import apache_kafka
 import pytest
-from mirror_cluster import Cluster, Link, output_of, run, stage_in
+from confluent_kafka import Producer, TopicPartition
+from crash_txn import client
+from mirror_cluster import PATIENCE, Cluster, Link, output_of, run, stage_in
 from mirror_load import PARTITIONS, TOPIC, Writer, assert_same, stored_at
 from mirror_moves import switch
 from mixed_cluster import KAFKA, PASSWORD, jaas
@@ -57,3 +60,29 @@ def test_a_link_logs_in_with_scram_over_tls(tmp_path: Path) -> None:
         stage.finish(writer)
         assert link.stop(TOPIC)["in_order"]
         assert_same("the destination's topic", stored_at(destination.address), writer.committed)
+
+
+def test_a_paused_topic_has_a_lag_after_a_restart_and_fails_over_past_a_dead_address(tmp_path: Path) -> None:
+    with stage_in(tmp_path) as stage, socket.create_server(("127.0.0.1", 0)) as mute:
+        source = Cluster(stage, "source").format().start()
+        destination = Cluster(stage, "destination").format().start()
+        source.create(TOPIC, 1)
+        producer = Producer(client(source.address))
+        producer.produce(TOPIC, b"one")
+        assert producer.flush(PATIENCE) == 0
+        link = Link("there", source, destination).configure("--create", {"mirror.sync.interval.ms": 3_600_000})
+        link.start(TOPIC)
+        link.until(TOPIC, "the record arrives", lambda found: found[0]["destination_offset"] == 1)
+        link.ask("--pause")
+        link.configure("--alter", {"bootstrap.servers": f"127.0.0.1:{mute.getsockname()[1]},{source.link_address}"})
+        destination.node.stop()
+        destination.start()
+        link.until(TOPIC, "the new leader counts the lag", lambda found: found[0]["lag_ms"] is not None)
+
+        # The commit comes behind the first round, so only the round of the stop can copy it.
+        stage.until("the copier has run", lambda: "groups" in link.ask("--describe")["mirrors"][0]["copier"]["parts"])
+        assert destination.committed("readers", TOPIC, 1)[0] < 0
+        with source.asker("readers") as asker:
+            asker.commit(offsets=[TopicPartition(TOPIC, 0, 1)], asynchronous=False)
+        link.stop(TOPIC, "--now")
+        assert destination.committed("readers", TOPIC, 1) == [1]

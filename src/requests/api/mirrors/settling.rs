@@ -25,10 +25,12 @@ pub(super) async fn run(context: Arc<Context>) {
     let (mut shown, mut longer) = (context.shown.subscribe(), Duration::ZERO);
     loop {
         let (mut reports, mut is_busy) = (Vec::new(), false);
-        let all = leading::led(&context, &context.image(), |it| it.phase != Phase::Paused);
+        // The paused ones too: that begins the count of their lag on a new leader.
+        let all = leading::led(&context, &context.image(), |_| true);
         for led in all {
             let is_sealed = led.stored.stop.as_ref().is_some_and(|stop| stop.is_sealed);
             let halt = match (led.mirror.phase, led.stored.keep) {
+                (Phase::Paused, _) => continue,
                 (Phase::Sealing, _) if is_sealed => continue,
                 (Phase::Sealing, _) => seal(&context, &led).await,
                 (_, Some(keep)) if led.stored.failure.is_none() => {

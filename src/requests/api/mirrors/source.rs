@@ -3,12 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::task::JoinSet;
+
 use super::machine;
 use crate::api::context::Context;
 use crate::client::mirrors::link::{BOOTSTRAP, Link};
 use crate::client::mirrors::state::{Described, Mirror, Phase, Point, Stored, plain_reason};
 use crate::client::{self, ClientError, Cluster, Protection, Route, Security};
-use crate::config::{Config, java_switch};
+use crate::config::{Config, java_switch, master_key};
 use crate::error::{ApiError, ErrorCode};
 use crate::metadata::topics::TopicImage;
 use crate::metadata::{Image, mirrors};
@@ -28,6 +30,10 @@ const FIRST_SETTINGS: [&str; 6] = [
     "retention.bytes",
     "retention.ms",
 ];
+/// The setting of a topic that is encrypted on the disk. Its keys belong to one cluster.
+const ENCRYPTION: &str = "encryption.key";
+/// The most addresses that are tried at once.
+const GREETED_MAX: usize = 32;
 /// The source of a value in DescribeConfigs that nobody has set.
 const DEFAULT: i8 = 5;
 
@@ -70,8 +76,36 @@ pub(super) async fn settings(context: &Context, link: &Link) -> Result<client::S
 
 /// The source as a client sees it. Nothing is connected yet.
 pub(super) fn cluster(link: &Link, settings: client::Settings) -> Cluster {
+    cluster_at(link.get(BOOTSTRAP).unwrap_or_default(), settings)
+}
+
+fn cluster_at(bootstrap: &str, settings: client::Settings) -> Cluster {
     let settings = client::Settings { request_timeout_ms: 5_000, ..settings };
-    Cluster::new(link.get(BOOTSTRAP).unwrap_or_default(), settings, PATIENCE)
+    Cluster::new(bootstrap, settings, PATIENCE)
+}
+
+/// The source, connected at the first of its addresses that answers. All are tried at once, for a caller in a hurry.
+pub(super) async fn greeted(
+    link: &Link,
+    settings: client::Settings,
+) -> Result<Cluster, ClientError> {
+    let mut attempts = JoinSet::new();
+    for address in link.get(BOOTSTRAP).unwrap_or_default().split(',').take(GREETED_MAX) {
+        let mut one = cluster_at(address, settings.clone());
+        attempts.spawn_local(async move {
+            let opened = Box::pin(one.any()).await;
+            opened.map(|_| one)
+        });
+    }
+    let mut last = ClientError::Timeout("No address answers.".to_owned());
+    while let Some(ended) = attempts.join_next().await {
+        match ended {
+            Ok(Ok(cluster)) => return Ok(cluster),
+            Ok(Err(error)) => last = error,
+            Err(_) => {}
+        }
+    }
+    Err(last)
 }
 
 /// The reason why a mirrored topic cannot be copied from a cluster with this metadata.
@@ -166,6 +200,7 @@ pub(super) async fn plan(
         Some(ours) => relate(context, image, &mut source, ours, &mut plan).await?,
         None => {
             plan.settings = first_settings(&mut source, name).await.map_err(unanswered)?;
+            check_encryption(name, &mut plan.settings, context.config.load().log_encryption_key())?;
             // Without the permission to ask, a later way back may copy more than the difference.
             let theirs = their_mirror(&mut source, name).await.ok().flatten();
             plan.mirror.generation = theirs.map_or(0, |it| it.mirror.generation.saturating_add(1));
@@ -174,23 +209,45 @@ pub(super) async fn plan(
     Ok(plan)
 }
 
+/// Takes the source's key out of a new topic's settings. Refuses if the records would be in clear here. `own_key` is
+/// this cluster's key for all topics.
+fn check_encryption(
+    name: &str,
+    settings: &mut Vec<(String, Option<String>)>,
+    own_key: &str,
+) -> Result<(), ApiError> {
+    let theirs = settings.iter().find(|(key, _)| key == ENCRYPTION);
+    let is_encrypted = theirs.and_then(|(_, value)| master_key(value.as_deref()?)).is_some();
+    settings.retain(|(key, _)| key != ENCRYPTION);
+    if is_encrypted && master_key(own_key).is_none() {
+        return Err(refused(format!(
+            "Topic '{name}' is encrypted at the source. Create it here with an {ENCRYPTION}, or with \
+             {ENCRYPTION}=none, and start it then."
+        )));
+    }
+    Ok(())
+}
+
+/// The values of [`FIRST_SETTINGS`] and of [`ENCRYPTION`] that are set at the source.
 async fn first_settings(
     source: &mut Cluster,
     name: &str,
 ) -> Result<Vec<(String, Option<String>)>, ClientError> {
+    let keys: Vec<_> = FIRST_SETTINGS.into_iter().chain([ENCRYPTION]).map(str::to_owned).collect();
     let resource = DescribeConfigsResource {
         resource_type: 2,
         resource_name: name.to_owned(),
-        configuration_keys: Some(FIRST_SETTINGS.map(str::to_owned).into()),
+        configuration_keys: Some(keys.clone()),
         ..Default::default()
     };
     let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
     let mut settings = Vec::new();
     for result in source.ask(&request).await?.results {
         ClientError::check(result.error_code, result.error_message)?;
-        let set = result.configs.into_iter().filter(|config| {
-            config.config_source != DEFAULT && FIRST_SETTINGS.contains(&config.name.as_str())
-        });
+        let set = result
+            .configs
+            .into_iter()
+            .filter(|config| config.config_source != DEFAULT && keys.contains(&config.name));
         settings.extend(set.map(|config| (config.name, config.value)));
     }
     Ok(settings)
@@ -248,4 +305,19 @@ async fn relate(
     let shared = |index: usize| stops.get(index).map_or(Point::NOTHING, machine::shared);
     plan.keep = (0..ours.partitions.len()).map(shared).collect();
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_encrypted_topic_is_not_created_in_clear() {
+        let checked = |theirs: &str, own_key: &str| {
+            let mut settings = vec![(ENCRYPTION.to_owned(), Some(theirs.to_owned()))];
+            check_encryption("t", &mut settings, own_key).ok().map(|()| settings.len())
+        };
+        assert_eq!((checked("k", ""), checked("k", "none")), (None, None));
+        assert_eq!((checked("k", "all"), checked("none", "")), (Some(0), Some(0)));
+    }
 }

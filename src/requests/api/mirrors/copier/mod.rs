@@ -217,13 +217,15 @@ impl<'a> Copier<'a> {
     /// The source of a round.
     async fn source(&self, occasion: Occasion, topics: &[Mirrored]) -> Result<Cluster, String> {
         let settings = source::settings(self.context, self.link).await?;
-        let mut cluster = source::cluster(self.link, settings);
         // Silence proves nothing: the topics may have been paused, or have other leaders.
         if occasion == Occasion::FailOver && self.is_silent(topics) {
-            let greeting = timeout_at(Instant::now() + GREETING_MAX, Box::pin(cluster.any())).await;
-            greeting.map_err(|_| "The source does not answer.".to_owned())?.map_err(at_source)?;
+            let greeting = Box::pin(source::greeted(self.link, settings));
+            let greeted = timeout_at(Instant::now() + GREETING_MAX, greeting).await;
+            return greeted
+                .map_err(|_| "The source does not answer.".to_owned())?
+                .map_err(at_source);
         }
-        Ok(cluster)
+        Ok(source::cluster(self.link, settings))
     }
 
     fn here(&self) -> Cluster {

@@ -11,6 +11,7 @@ use crate::cli::own::takeover::check::report::Level::{Difference, Obstacle, Unch
 use crate::cli::own::takeover::check::report::{Findings, Level, some};
 use crate::cli::own::units;
 use crate::client::mirrors::state::{Described, Phase, State};
+use crate::config::master_key;
 use crate::types::Millis;
 
 /// Clocks that differ by more are named.
@@ -176,6 +177,13 @@ fn settings(notes: &mut Notes, name: &str, theirs: &Topic, ours: &Topic) {
             let cause = format!("{key} is lower than at the source: {harm}");
             notes.add((Obstacle, kind), name, cause, CONFIGURE);
         }
+    }
+    let is_encrypted = |topic: &Topic| {
+        topic.settings.get("encryption.key").is_some_and(|key| master_key(key).is_some())
+    };
+    if is_encrypted(theirs) && !is_encrypted(ours) {
+        let cause = "only the source has an encryption.key: the records may be in clear here";
+        notes.add((Difference, "encryption"), name, cause, CONFIGURE);
     }
     for (level, key) in [(Obstacle, "cleanup.policy"), (Difference, "message.timestamp.type")] {
         let words = |topic: &Topic| -> Names {

@@ -20,8 +20,9 @@ use crate::wire::messages::describe_configs::{DescribeConfigsRequest, DescribeCo
 use crate::wire::messages::describe_user_scram_credentials::DescribeUserScramCredentialsRequest;
 
 /// The settings of topics that are compared.
-const SETTINGS: [&str; 6] = [
+const SETTINGS: [&str; 7] = [
     "cleanup.policy",
+    "encryption.key",
     "max.message.bytes",
     "message.timestamp.type",
     "min.insync.replicas",

@@ -105,3 +105,12 @@ fn topics_that_are_not_copied_are_found() {
     source.topics.insert("u".to_owned(), Topic::default());
     assert_eq!(found(&source, &side(), level()), [(Difference, "topics")]);
 }
+
+#[test]
+fn a_topic_that_is_encrypted_only_at_the_source_is_found() {
+    let (mut source, mut destination) = (side(), side());
+    set(&mut source, "encryption.key", "east");
+    assert_eq!(found(&source, &destination, level()), [(Difference, "encryption")]);
+    set(&mut destination, "encryption.key", "west");
+    assert!(found(&source, &destination, level()).is_empty());
+}

@@ -49,6 +49,8 @@ const OWNERS: [(&str, &[&str]); 11] = [
 /// The time until all brokers know a change.
 const SPREAD_MAX: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(100);
+/// The time after which `cluster status` goes without the copiers. Its own limit is longer, and drops all lines.
+const TROUBLES_MAX: Duration = Duration::from_secs(2);
 /// The time for which requests to the source are repeated.
 const SOURCE_PATIENCE: Duration = Duration::from_secs(10);
 
@@ -283,12 +285,22 @@ async fn change(
     Ok(if changed.len() == topics.len() { 0 } else { FAILED })
 }
 
-/// A line for each mirrored topic that has failed or lags. None if the cluster has no mirrors, or does not tell.
+/// A line for each mirrored topic that has failed or lags, and for each failing copier of a link in use. None if
+/// the cluster has no mirrors, or does not tell.
 pub(super) async fn troubles(cluster: &mut Cluster) -> Vec<String> {
+    let end = tokio::time::Instant::now() + TROUBLES_MAX;
     let stored = mirrors::stored(cluster, None).await.unwrap_or_default();
     if stored.iter().all(|one| one.mirror.phase == Phase::Stopped) {
         return Vec::new();
     }
     let topics = mirrors::describe(cluster, None).await.unwrap_or(stored);
-    topics.iter().filter_map(report::trouble).collect()
+    let mut lines: Vec<_> = topics.iter().filter_map(report::trouble).collect();
+    let live = topics.iter().filter(|one| one.mirror.phase != Phase::Stopped);
+    let links: BTreeSet<_> = live.map(|one| one.mirror.link.as_str()).collect();
+    for link in links {
+        let asking = Box::pin(mirrors::copier_status(cluster, link));
+        let Ok(Ok(status)) = tokio::time::timeout_at(end, asking).await else { break };
+        lines.extend(report::copier_trouble(link, &status));
+    }
+    lines
 }

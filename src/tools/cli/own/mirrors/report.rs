@@ -182,6 +182,17 @@ pub(super) fn json(link: &Link, copier: &Copier, topics: &[&Described]) -> Value
     json!({"name": link.name, "settings": settings(link), "copier": copier_json(copier), "topics": topics})
 }
 
+/// A line about the first part of a link's copier that fails. None if all is well.
+pub(super) fn copier_trouble(link: &str, status: &CopierStatus) -> Option<String> {
+    status.parts.iter().find_map(|(part, outcome)| {
+        Some(format!(
+            "the copier of {link} fails for {}: {}",
+            part.name(),
+            outcome.problem.as_ref()?
+        ))
+    })
+}
+
 /// A line about a topic's first failed partition, or else about the one that lags most. None if all is well.
 pub(super) fn trouble(described: &Described) -> Option<String> {
     let Described { topic, mirror, partitions } = described;

@@ -4,6 +4,7 @@ use serde_json::json;
 
 use super::{TOOL, action_of, chosen, loss, report, start};
 use crate::cli::argparse::Parsed;
+use crate::client::mirrors::copier::{CopierStatus, Outcome, Part};
 use crate::client::mirrors::link::Link;
 use crate::client::mirrors::state::{Described, Mirror, Phase, Point, Status, Stop};
 
@@ -142,4 +143,15 @@ fn a_recovery_names_its_cuts() {
     assert_eq!(done, "t-1 loses its last 3 records, which the source lacks\n");
     assert!(shown.starts_with("t-1 would lose") && shown.contains("--truncate"), "{shown}");
     assert_eq!(loss::of_recovery(&[], false), "");
+}
+
+#[test]
+fn a_failing_copier_is_a_trouble() {
+    let mut status = CopierStatus::default();
+    status.parts.insert(Part::Groups, Outcome::default());
+    assert_eq!(report::copier_trouble("east", &status), None);
+    let problem = Some("No right.".to_owned());
+    status.parts.insert(Part::Acls, Outcome { problem, ..Outcome::default() });
+    let line = report::copier_trouble("east", &status);
+    assert_eq!(line.as_deref(), Some("the copier of east fails for acls: No right."));
 }
