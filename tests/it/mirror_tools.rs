@@ -1,6 +1,11 @@
 //! `vltava cluster-mirrors` and `vltava link check` with two clusters: a fail-over, the way back, a stop in order.
 
+use std::time::Duration;
+
 use serde_json::Value;
+use vltava_network::client;
+use vltava_network::client::mirrors::{TOPIC, resource_with};
+use vltava_protocol::wire::messages::incremental_alter_configs::IncrementalAlterConfigsRequest;
 
 use super::cluster::{Cluster, text};
 use super::live::until;
@@ -86,4 +91,38 @@ fn the_tools_check_fail_over_and_go_back() {
     let read = east.tool("console-consumer", &all, "");
     assert!(read.starts_with("a\nb\nc\n"), "{read}");
     assert_eq!(mirrors(&east, &["--delete"])["deleted"], "other");
+}
+
+/// Starts the topic without the tool's look at its records, as if they had come just after that look.
+fn start_blindly(cluster: &Cluster) -> bool {
+    let link = [("link", Some("other".to_owned()))];
+    let resources = vec![resource_with((TOPIC, "orders"), "start", link)];
+    let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
+    actix_rt::System::new().block_on(async {
+        let (settings, deadline) = (client::Settings::default(), Duration::from_secs(30));
+        let mut admin = client::Cluster::new(&cluster.bootstrap(), settings, deadline);
+        admin.ask(&request).await.is_ok_and(|answer| answer.responses[0].error_code == 0)
+    })
+}
+
+#[test]
+fn a_recovery_shows_its_cuts_first() {
+    let (east, west) = (Cluster::combined(1, &[]), Cluster::combined(1, &[]));
+    east.create("orders", 1, 1);
+    west.create("orders", 1, 1);
+    produce(&east, "a\n");
+    produce(&west, "x\ny\nz\n");
+    create(&west, &east);
+    until("the mirror starts", || start_blindly(&west));
+    let has_failed = || {
+        let described = mirrors(&west, &["--describe"]);
+        described["mirrors"][0]["topics"][0]["partitions"][0]["state"] == "FAILED"
+    };
+    until("the partition fails", has_failed);
+    let shown = mirrors(&west, &["--recover", "--truncate", "--dry-run"]);
+    assert!(shown["cuts"][0]["records"] == 3 && shown["truncated"] == false, "{shown}");
+    assert!(has_failed());
+    let done = mirrors(&west, &["--recover", "--truncate"]);
+    assert!(done["cuts"] == shown["cuts"] && done["truncated"] == true, "{done}");
+    await_level(&west, 1);
 }
