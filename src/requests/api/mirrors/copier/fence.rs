@@ -1,7 +1,7 @@
 //! Keeps a copier with old metadata from writing.
 //!
-//! A broker that is cut off from the controller still takes itself for the steward, and its topics for mirrored. Another
-//! one may have finished their stop. The coordinators cannot tell, so the controller confirms a topic's state first.
+//! A broker that is cut off from the controller still takes itself for the steward, and its topics for mirrored.
+//! Another one may have finished their stop. The coordinators cannot tell, so the controller confirms the state first.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
