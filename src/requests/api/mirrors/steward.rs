@@ -14,7 +14,7 @@ use super::leading;
 use super::source::{self, Missing};
 use crate::api::context::Context;
 use crate::client::mirrors::link::Link;
-use crate::client::mirrors::state::{Mirror, Phase, Stop};
+use crate::client::mirrors::state::{Mirror, Phase, Stop, plain_reason};
 use crate::client::mirrors::{ACTION, REPORT, entry_of, resource_with};
 use crate::client::{Cluster, offsets};
 use crate::metadata::topics::TopicImage;
@@ -90,10 +90,13 @@ async fn finish_stops(context: &Context, link: &Link, copier: &Copier<'_>) {
     let mut shown = context.shown.subscribe();
     loop {
         let all = topics(context, &context.image(), link);
-        let sealed: Vec<_> = all.into_iter().filter(Topic::is_sealed).collect();
+        let mut sealed: Vec<_> = all.into_iter().filter(Topic::is_sealed).collect();
         // The logs of these topics are final, and no client has written yet. A stop in order has had its last round.
         let sudden = sealed.iter().filter(|topic| !topic.mirror.is_in_order);
-        copier.before_fail_over(&sudden.map(Topic::mirrored).collect::<Vec<_>>()).await;
+        let sudden: Vec<_> = sudden.map(Topic::mirrored).collect();
+        if !copier.before_fail_over(&sudden).await {
+            sealed.retain(|topic| topic.mirror.is_in_order);
+        }
         let reports = sealed.iter().map(|topic| topic.report("finish", None)).collect();
         leading::send(context, reports).await;
         let _ = timeout(PAUSES[1], shown.changed()).await;
@@ -118,6 +121,7 @@ async fn follow_source(context: &Context, link: &Link, copier: &Copier<'_>) {
         if let Some(cluster) = source.as_mut().filter(|_| !all.is_empty())
             && let Err(why) = look(context, cluster, copier, &all).await
         {
+            let why = plain_reason(&why);
             tracing::info!(link = %link.name, %why, "the source of a mirror cannot be asked");
             source = None;
             sleep(PAUSES[1]).await;

@@ -1,8 +1,9 @@
 //! `vltava cluster-mirrors`: the links to other clusters and their topics, with the actions of KIP-1279.
 //!
-//! `start` and `stop` have the two actions that take several steps. `report` and `loss` make the output, and are pure.
+//! `start`, `stop` and `recover` are the actions with several steps. `report` and `loss` make the output, and are pure.
 
 mod loss;
+mod recover;
 pub(super) mod report;
 mod start;
 mod stop;
@@ -17,7 +18,6 @@ use serde_json::{Value, json};
 use super::command::{self, FAILED, Failure};
 use crate::cli::argparse::{Parsed, Program};
 use crate::cli::tool::{self, IncludeList, Properties};
-use crate::cli::{complain, say};
 use crate::client::Cluster;
 use crate::client::mirrors::link::{BOOTSTRAP, Link};
 use crate::client::mirrors::state::{Described, Phase};
@@ -33,7 +33,7 @@ const ACTIONS: [&str; 10] = [
 ];
 const OF_TOPICS: &[&str] = &["start", "stop", "pause", "resume", "recover", "describe"];
 /// The options that only some actions have. `--delete --topics t` must not delete the whole link.
-const OWNERS: [(&str, &[&str]); 10] = [
+const OWNERS: [(&str, &[&str]); 11] = [
     ("mirror-config", &["create", "alter"]),
     ("delete-config", &["alter"]),
     ("topics", OF_TOPICS),
@@ -43,17 +43,35 @@ const OWNERS: [(&str, &[&str]); 10] = [
     ("source-config", &["start"]),
     ("now", &["stop"]),
     ("truncate", &["start", "recover"]),
+    ("dry-run", &["recover"]),
     ("timeout", &["stop"]),
 ];
 /// The time until all brokers know a change.
 const SPREAD_MAX: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_millis(100);
+/// The time after which `cluster status` goes without the copiers. Its own limit is longer, and drops all lines.
+const TROUBLES_MAX: Duration = Duration::from_secs(2);
 /// The time for which requests to the source are repeated.
 const SOURCE_PATIENCE: Duration = Duration::from_secs(10);
 
 /// Runs the command and returns the exit code.
 pub(in crate::cli) fn run(args: &[String]) -> i32 {
-    command::run(&TOOL, args, act)
+    command::run(&TOOL, args, async |parsed, cluster| act(parsed, cluster).await.map_err(escaped))
+}
+
+/// A failure that may quote the source.
+pub(super) fn escaped(failure: Failure) -> Failure {
+    Failure { why: report::escaped(&failure.why), ..failure }
+}
+
+/// Writes a text that may quote the source to standard output.
+pub(super) fn say(text: &str) {
+    crate::cli::say(&report::escaped(text));
+}
+
+/// The same for standard error.
+fn complain(text: &str) {
+    crate::cli::complain(&report::escaped(text));
 }
 
 /// The action of a command line whose other options fit it.
@@ -87,11 +105,7 @@ async fn act(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
         "stop" => return stop::stop(parsed, cluster, name).await,
         "pause" => return change(parsed, cluster, Action::Pause, "paused").await,
         "resume" => return change(parsed, cluster, Action::Resume, "resumed").await,
-        "recover" => {
-            let cuts = parsed.has("truncate");
-            let action = if cuts { Action::RecoverAndTruncate } else { Action::Recover };
-            return change(parsed, cluster, action, "retried").await;
-        }
+        "recover" => return recover::recover(parsed, cluster).await,
         "create" => {
             let settings = properties(parsed, "mirror-config")?.into_iter().collect();
             mirrors::create(cluster, &Link { name: name.to_owned(), settings }).await?;
@@ -247,30 +261,46 @@ async fn change_each(cluster: &mut Cluster, topics: &[Described], action: Action
     changed
 }
 
-async fn change(
-    parsed: &Parsed,
-    cluster: &mut Cluster,
-    action: Action,
-    done: &str,
-) -> Result<i32, Failure> {
+/// The topics that the command line names, and that are not stopped. There is at least one.
+async fn live_topics(parsed: &Parsed, cluster: &mut Cluster) -> Result<Vec<Described>, Failure> {
     let name = link(cluster, parsed.value("mirror").unwrap_or_default()).await?.name;
     let mut topics = chosen(parsed, mirrors::stored(cluster, None).await?)?;
     topics.retain(|one| one.mirror.phase != Phase::Stopped);
     if topics.is_empty() {
         return Err(Failure::new(format!("cluster mirror '{name}' mirrors no such topic")));
     }
+    Ok(topics)
+}
+
+async fn change(
+    parsed: &Parsed,
+    cluster: &mut Cluster,
+    action: Action,
+    done: &str,
+) -> Result<i32, Failure> {
+    let topics = live_topics(parsed, cluster).await?;
     let changed = change_each(cluster, &topics, action).await;
     let lines: Vec<_> = changed.iter().map(|topic| format!("{done} {topic}\n")).collect();
     print(parsed, &json!({done: changed}), &lines.concat());
     Ok(if changed.len() == topics.len() { 0 } else { FAILED })
 }
 
-/// A line for each mirrored topic that has failed or lags. None if the cluster has no mirrors, or does not tell.
+/// A line for each mirrored topic that has failed or lags, and for each failing copier of a link in use. None if
+/// the cluster has no mirrors, or does not tell.
 pub(super) async fn troubles(cluster: &mut Cluster) -> Vec<String> {
+    let end = tokio::time::Instant::now() + TROUBLES_MAX;
     let stored = mirrors::stored(cluster, None).await.unwrap_or_default();
     if stored.iter().all(|one| one.mirror.phase == Phase::Stopped) {
         return Vec::new();
     }
     let topics = mirrors::describe(cluster, None).await.unwrap_or(stored);
-    topics.iter().filter_map(report::trouble).collect()
+    let mut lines: Vec<_> = topics.iter().filter_map(report::trouble).collect();
+    let live = topics.iter().filter(|one| one.mirror.phase != Phase::Stopped);
+    let links: BTreeSet<_> = live.map(|one| one.mirror.link.as_str()).collect();
+    for link in links {
+        let asking = Box::pin(mirrors::copier_status(cluster, link));
+        let Ok(Ok(status)) = tokio::time::timeout_at(end, asking).await else { break };
+        lines.extend(report::copier_trouble(link, &status));
+    }
+    lines
 }

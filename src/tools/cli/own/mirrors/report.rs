@@ -17,6 +17,19 @@ pub(in crate::cli::own) const LAGGING_MS: Millis = 60_000;
 /// The state of a link's copier, or the reason why it is unknown.
 pub(super) type Copier = Result<CopierStatus, String>;
 
+/// A text whose control characters are written as in JSON, except the ends of lines. Names and errors of the source
+/// must not steer the terminal. JSON keeps its meaning.
+pub(in crate::cli::own) fn escaped(text: &str) -> String {
+    let mut shown = String::with_capacity(text.len());
+    for letter in text.chars() {
+        match letter.is_control() && letter != '\n' {
+            true => shown.push_str(&format!("\\u{:04x}", u32::from(letter))),
+            false => shown.push(letter),
+        }
+    }
+    shown
+}
+
 /// A table without blanks at the ends of its lines.
 pub(super) fn columns(heads: &[&str], rows: &[Vec<String>]) -> String {
     let table = tool::table(heads, rows);
@@ -167,6 +180,17 @@ pub(super) fn json(link: &Link, copier: &Copier, topics: &[&Described]) -> Value
     };
     let topics: Vec<_> = topics.iter().copied().map(topic).collect();
     json!({"name": link.name, "settings": settings(link), "copier": copier_json(copier), "topics": topics})
+}
+
+/// A line about the first part of a link's copier that fails. None if all is well.
+pub(super) fn copier_trouble(link: &str, status: &CopierStatus) -> Option<String> {
+    status.parts.iter().find_map(|(part, outcome)| {
+        Some(format!(
+            "the copier of {link} fails for {}: {}",
+            part.name(),
+            outcome.problem.as_ref()?
+        ))
+    })
 }
 
 /// A line about a topic's first failed partition, or else about the one that lags most. None if all is well.

@@ -6,9 +6,8 @@ use std::time::Instant;
 use serde_json::json;
 
 use super::loss::{self, Cut};
-use super::{Choice, PAUSE, SPREAD_MAX, is_private, print};
+use super::{Choice, PAUSE, SPREAD_MAX, complain, is_private, print};
 use crate::cli::argparse::Parsed;
-use crate::cli::complain;
 use crate::cli::own::command::{self, FAILED, Failure};
 use crate::client::mirrors::link::Link;
 use crate::client::mirrors::state::{Described, Phase};
@@ -32,12 +31,7 @@ pub(super) async fn start(
     for topic in &topics {
         let lost = once_known(cluster, async |it| mirrors::preview(it, name, topic).await).await;
         let lost = lost.map_err(|error| Failure::new(format!("{topic}: {error}")))?;
-        let lost = lost.into_iter().filter(|(_, records)| *records > 0);
-        cuts.extend(lost.map(|(partition, records)| Cut {
-            topic: topic.clone(),
-            partition,
-            records,
-        }));
+        cuts.extend(Cut::all(topic, lost));
     }
     let (is_allowed, mut started) = (cuts.is_empty() || options.truncate, Vec::new());
     if is_allowed {

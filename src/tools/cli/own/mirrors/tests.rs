@@ -4,6 +4,7 @@ use serde_json::json;
 
 use super::{TOOL, action_of, chosen, loss, report, start};
 use crate::cli::argparse::Parsed;
+use crate::client::mirrors::copier::{CopierStatus, Outcome, Part};
 use crate::client::mirrors::link::Link;
 use crate::client::mirrors::state::{Described, Mirror, Phase, Point, Status, Stop};
 
@@ -119,4 +120,38 @@ fn a_description_has_states_and_no_secrets() {
     assert!(text.ends_with("FAILED  Made anew.\n"), "{text}");
     assert_eq!(json["topics"][0]["partitions"][0]["lag"], 0);
     assert!(!format!("{text}{json}").contains("hush"));
+}
+
+#[test]
+fn texts_of_the_source_steer_no_terminal() {
+    let name = "g\u{1b}[2J\r\u{9b}\u{e9}\n";
+    assert_eq!(report::escaped(name), "g\\u001b[2J\\u000d\\u009b\u{e9}\n");
+    let shown = report::escaped(&json!(name).to_string());
+    assert!(!shown.contains(char::is_control), "{shown}");
+    assert_eq!(serde_json::from_str::<String>(&shown).expect("JSON"), name);
+}
+
+#[test]
+fn a_recovery_names_its_cuts() {
+    assert_eq!(
+        action_of(&parsed("--recover --mirror m --truncate --dry-run")).ok(),
+        Some("recover")
+    );
+    assert!(action_of(&parsed("--delete --mirror m --dry-run")).is_err());
+    let cuts = loss::Cut::all("t", [(0, 0), (1, 3)].into());
+    let (done, shown) = (loss::of_recovery(&cuts, true), loss::of_recovery(&cuts, false));
+    assert_eq!(done, "t-1 loses its last 3 records, which the source lacks\n");
+    assert!(shown.starts_with("t-1 would lose") && shown.contains("--truncate"), "{shown}");
+    assert_eq!(loss::of_recovery(&[], false), "");
+}
+
+#[test]
+fn a_failing_copier_is_a_trouble() {
+    let mut status = CopierStatus::default();
+    status.parts.insert(Part::Groups, Outcome::default());
+    assert_eq!(report::copier_trouble("east", &status), None);
+    let problem = Some("No right.".to_owned());
+    status.parts.insert(Part::Acls, Outcome { problem, ..Outcome::default() });
+    let line = report::copier_trouble("east", &status);
+    assert_eq!(line.as_deref(), Some("the copier of east fails for acls: No right."));
 }
