@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
-from node import Node, binary
+from node import Node, binary, until
 from s3_server import S3Server
 from test_transactions import read, send, transactional
 
@@ -111,3 +111,20 @@ def test_a_backup_goes_on_where_a_failed_one_stopped(own_node_with: Callable[...
     assert len(list(place.glob("records/*/*/*.log"))) == written + 1, "only the compacted topic is copied again"
     vltava("restore", "--bootstrap-server", second.address, "--from", str(place))
     check(second, ["a", "b", "c"])
+
+
+def test_a_topic_takes_back_records_that_it_would_refuse_now(
+    own_node_with: Callable[..., Node], tmp_path: Path
+) -> None:
+    node, place, guard = own_node_with(), str(tmp_path / "place"), "message.timestamp.before.max.ms=1"
+    server = ["--bootstrap-server", node.address]
+    vltava("topics", *server, "--create", "--topic", "old", "--config", "retention.ms=-1")
+    producer = Producer({"bootstrap.servers": node.address})
+    producer.produce("old", "a", timestamp=1_000)
+    assert producer.flush(60) == 0
+    vltava("configs", *server, "--alter", "--topic", "old", "--add-config", guard)
+    until("the setting is there", lambda: guard in vltava("configs", *server, "--describe", "--topic", "old"))
+    vltava("backup", *server, "--to", place)
+    server = ["--bootstrap-server", own_node_with().address]
+    assert "old: 1 partitions, 1 records" in vltava("restore", *server, "--from", place)
+    until("the setting is back", lambda: guard in vltava("configs", *server, "--describe", "--topic", "old"))

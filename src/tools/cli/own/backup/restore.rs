@@ -24,6 +24,9 @@ use crate::wire::messages::create_acls::{AclCreation, CreateAclsRequest};
 use crate::wire::messages::create_topics::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
+use crate::wire::messages::incremental_alter_configs::{
+    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
+};
 use crate::wire::messages::init_producer_id::InitProducerIdRequest;
 use crate::wire::messages::offset_commit::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -46,6 +49,18 @@ const REMOVED: [&str; 3] = [
     "message.format.version",
     "message.timestamp.difference.max.ms",
 ];
+/// Settings by which a topic refuses records that it once took: these may be older than the setting, or their schemas
+/// may not be back yet. A topic gets them after its records.
+const GUARDS: [&str; 5] = [
+    "confluent.key.schema.validation",
+    "confluent.value.schema.validation",
+    "message.timestamp.before.max.ms",
+    "redpanda.key.schema.id.validation",
+    "redpanda.value.schema.id.validation",
+];
+/// The numbers of topics and of the operation SET in IncrementalAlterConfigs.
+const TOPIC: i8 = 2;
+const SET: i8 = 0;
 /// The quota in place of an infinite one. Without a quota of its own, the client would get the default one.
 const UNLIMITED: f64 = 1e9;
 /// The least `segment.bytes` of Kafka 4. Topics of Kafka 3 may have less.
@@ -77,7 +92,7 @@ pub(super) async fn restore(
     create(cluster, &topics, wanted.replication_factor).await?;
     // Before the records, which not everybody may read.
     let protected = if wanted.is_whole { create_acls(cluster, manifest).await } else { Ok(()) };
-    let mut moved = BTreeMap::new();
+    let (mut moved, mut unguarded) = (BTreeMap::new(), 0);
     for topic in topics {
         let mut records = 0;
         for (partition, saved) in (0..).zip(&topic.partitions) {
@@ -88,6 +103,13 @@ pub(super) async fn restore(
             moved.insert(at, written);
         }
         tell(format!("{}: {} partitions, {records} records", topic.name, topic.partitions.len()));
+        let guards = guards(topic);
+        if let Err(error) = set_guards(cluster, &topic.name, &guards).await {
+            let pairs: Vec<_> =
+                guards.iter().map(|(name, value)| format!("{name}={value}")).collect();
+            tell(format!("{}: {} cannot be set: {error}", topic.name, pairs.join(",")));
+            unguarded += 1;
+        }
     }
     let mut refused = 0;
     for (group, positions) in &manifest.groups {
@@ -105,13 +127,51 @@ pub(super) async fn restore(
     if wanted.is_whole {
         set_quotas(cluster, manifest).await?;
     }
-    match refused {
-        0 => Ok(()),
-        _ => Err(terse(format!("{refused} groups have no committed offsets; all else is back"))),
+    let lacks =
+        [(refused, "groups have no committed offsets"), (unguarded, "topics lack settings")];
+    let lacks = lacks.iter().filter(|(count, _)| *count > 0);
+    let lacks: Vec<_> = lacks.map(|(count, words)| format!("{count} {words}")).collect();
+    match lacks.is_empty() {
+        true => Ok(()),
+        false => Err(terse(format!("{}; all else is back", lacks.join(", ")))),
     }
 }
 
-/// Makes all topics, or none if one of them exists.
+/// The settings of a topic that are among the [`GUARDS`].
+fn guards(topic: &Topic) -> Vec<(&str, &str)> {
+    let all = topic.configs.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+    all.filter(|(name, _)| GUARDS.contains(name)).collect()
+}
+
+async fn set_guards(
+    cluster: &mut Cluster,
+    topic: &str,
+    guards: &[(&str, &str)],
+) -> Result<(), ClientError> {
+    if guards.is_empty() {
+        return Ok(());
+    }
+    let config = |(name, value): &(&str, &str)| AlterableConfig {
+        name: (*name).to_owned(),
+        config_operation: SET,
+        value: Some((*value).to_owned()),
+        ..Default::default()
+    };
+    let resource = AlterConfigsResource {
+        resource_type: TOPIC,
+        resource_name: topic.to_owned(),
+        configs: guards.iter().map(config).collect(),
+        ..Default::default()
+    };
+    let request =
+        IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
+    for response in cluster.ask(&request).await?.responses {
+        ClientError::check(response.error_code, response.error_message)?;
+    }
+    Ok(())
+}
+
+/// Makes all topics without their [`GUARDS`], or none if one of them exists.
 pub(super) async fn create(
     cluster: &mut Cluster,
     topics: &[&Topic],
@@ -120,7 +180,12 @@ pub(super) async fn create(
     // The first round finds what would fail, before anything is made.
     for validate_only in [true, false] {
         for topics in requests(topics) {
-            let topics = topics.into_iter().map(|topic| creatable(topic, replication_factor));
+            let topics = topics.into_iter().map(|topic| {
+                let mut made = creatable(topic, replication_factor);
+                made.configs
+                    .retain(|config| validate_only || !GUARDS.contains(&config.name.as_str()));
+                made
+            });
             let request = CreateTopicsRequest {
                 topics: topics.collect(),
                 timeout_ms: TIMEOUT_MS,
@@ -484,6 +549,18 @@ mod tests {
         assert_eq!(configs.len(), 2);
         assert_eq!(told(0), ("min.insync.replicas", Some("2")));
         assert_eq!(told(1), ("segment.bytes", Some("1048576")));
+    }
+
+    #[test]
+    fn settings_that_refuse_old_records_wait_for_them() {
+        let mut guarded = topic(1);
+        assert!(guards(&guarded).is_empty());
+        let late = [
+            ("confluent.value.schema.validation", "true"),
+            ("message.timestamp.before.max.ms", "5"),
+        ];
+        guarded.configs.extend(late.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        assert_eq!(guards(&guarded), late);
     }
 
     #[test]
