@@ -17,6 +17,7 @@ use serde_json::json;
 use super::argparse::{Parsed, Program};
 use super::{say, server};
 use crate::config::{Config, Sources, reference_page};
+use crate::node::rehearse;
 use machine::{Machine, System};
 
 const CONFIG: Program = Program {
@@ -141,7 +142,19 @@ fn examine(config: &Config, file: &str, machine: &dyn Machine, findings: &mut Fi
     network::quorum(config, machine, findings);
     network::replicas(config, findings);
     protection::check(config, machine, findings);
+    parts(config, machine, findings);
     limits(machine, findings);
+}
+
+/// The console, the schema registry, master keys and remote storage, by the node's own checks.
+fn parts(config: &Config, machine: &dyn Machine, findings: &mut Findings) {
+    let found = rehearse(config, &|host| machine.addresses(host).first().copied());
+    for error in found.errors {
+        findings.error(error, "correct it: the node does not start");
+    }
+    for warning in found.warnings {
+        findings.warning(warning, "correct it or leave it out: see docs/tiered-storage.md");
+    }
 }
 
 /// The number of open files that leaves room for a few thousand connections and logs.

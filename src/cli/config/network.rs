@@ -14,15 +14,33 @@ pub(super) fn ports(config: &Config, machine: &dyn Machine, findings: &mut Findi
     let listeners = config.listeners().iter();
     let mut wanted: Vec<_> =
         listeners.map(|one| (format!("listeners: {one}"), &*one.host, one.port)).collect();
-    if let Some((host, port)) = config.metrics_listener() {
-        let name = format!("metrics.prometheus.listener: {}", host_port(host, port));
-        wanted.push((name, host, port));
+    let own = [
+        ("metrics.prometheus.listener", config.metrics_listener()),
+        ("console.listener", config.console_listener()),
+        (
+            "schema.registry.listener",
+            config.schema_registry_listener().filter(|_| config.is_broker()),
+        ),
+    ];
+    for (key, endpoint) in own {
+        let Some((host, port)) = endpoint.filter(|(_, port)| *port != 0) else { continue };
+        let name = format!("{key}: {}", host_port(host, port));
+        let same = wanted.iter().find(|(_, other, taken)| *taken == port && overlap(host, other));
+        match same.map(|(other, ..)| format!("{name} has the port of {other}")) {
+            Some(cause) => findings.error(cause, "choose another port"),
+            None => wanted.push((name, host, port)),
+        }
     }
     for (name, host, port) in wanted.into_iter().filter(|(_, _, port)| *port != 0) {
         if let Some((cause, next)) = refusal(machine, host, port) {
             findings.error(format!("{name} cannot be opened: {cause}"), next);
         }
     }
+}
+
+/// Whether two listeners on these hosts cannot have the same port.
+fn overlap(one: &str, other: &str) -> bool {
+    one == other || [one, other].iter().any(|host| matches!(*host, "" | "0.0.0.0"))
 }
 
 /// Why a port cannot be taken, and the next step.

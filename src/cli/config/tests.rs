@@ -194,6 +194,30 @@ fn a_machine_that_is_not_ready_is_found_out() {
 }
 
 #[test]
+fn optional_parts_that_would_end_the_start_are_found() {
+    let (console, registry) =
+        (("console.listener", ":8080"), ("schema.registry.listener", ":8081"));
+    let sound = node(&[console, registry]);
+    assert!(findings(&sound.config, &Fake::default()).is_empty());
+    for (taken, words) in [(&[8080], "console.listener"), (&[8081], "schema.registry.listener")] {
+        only(&sound.config, &Fake { taken, ..Fake::default() }, Level::Error, words);
+    }
+    let tiered = ("remote.log.storage.system.enable", "true");
+    for (settings, words) in [
+        ([console, ("schema.registry.listener", ":8080")], "has the port of console.listener"),
+        ([console, ("console.security.protocol", "SSL")], "the console cannot be protected"),
+        ([registry, ("schema.registry.broker.listener", "NONE")], "is no listener of this broker"),
+        ([registry, ("encryption.keys.location", "/no/such/keys")], "encryption.keys.location"),
+        ([tiered, ("remote.log.storage.manager.class.name", "NoSuchClass")], "NoSuchClass"),
+    ] {
+        let own = sound.config.originals().iter().map(|(name, value)| (&**name, &**value));
+        let own = own.filter(|(name, _)| *name != "broker.id");
+        let config = Config::combined(own.chain(settings));
+        only(&config, &Fake::default(), Level::Error, words);
+    }
+}
+
+#[test]
 fn a_directory_may_only_lack_its_disk() {
     let node = node(&[]);
     std::fs::remove_dir_all(node.dir.path().join("data")).expect("it is there");

@@ -148,7 +148,7 @@ fn check(name: &str, kind: Kind, validator: Validator, value: &Value) -> Result<
         (Validator::Endpoint, Value::Text(text))
             if !text.is_empty() && split_address(text).is_none() =>
         {
-            Err(invalid(name, text, "It must be host:port, or :port for every address"))
+            Err(invalid(name, text, "It must be host:port or :port, without a protocol"))
         }
         (Validator::OffsetReset, Value::Text(text)) => check_offset_reset(name, text),
         (Validator::RecordFilter, Value::Text(text)) => {

@@ -32,6 +32,16 @@ impl Console {
         let Some(socket) = bind_http("console.listener", config.console_listener(), config)? else {
             return Ok(None);
         };
+        let (gate, tls) = Self::protect(config, bound, socket.local_addr()?)?;
+        Ok(Some(Self { socket, tls: tls.map(Arc::new), gate: Arc::new(gate) }))
+    }
+
+    /// The gate and the certificate of a console at `address`.
+    pub(super) fn protect(
+        config: &Config,
+        bound: &Mutex<Vec<Bound>>,
+        address: SocketAddr,
+    ) -> Result<(Gate, Option<tls::Server>), Error> {
         let gate = gate_of(config, bound).map_err(Error::Config)?;
         let setting = |key: &str| match key {
             // Browsers show a certificate only where this is asked for the console itself.
@@ -42,8 +52,8 @@ impl Console {
         let tls = has_tls.then(|| tls::Server::load(&setting)).transpose();
         let tls =
             tls.map_err(|why| Error::Config(format!("the console cannot be protected: {why}")))?;
-        check(config, socket.local_addr()?, gate.needs_login())?;
-        Ok(Some(Self { socket, tls: tls.map(Arc::new), gate: Arc::new(gate) }))
+        check(config, address, gate.needs_login())?;
+        Ok((gate, tls))
     }
 
     /// Its address for a browser on this machine.

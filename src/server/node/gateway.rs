@@ -33,14 +33,22 @@ impl Gateway {
         let Some(socket) = bind_http("schema.registry.listener", endpoint, config)? else {
             return Ok(None);
         };
+        let (users_of, tls) = Self::protect(config, socket.local_addr()?)?;
+        Ok(Some(Self { socket, tls: tls.map(Arc::new), users_of }))
+    }
+
+    /// The listener with the users, and the certificate, of a registry at `address`.
+    pub(super) fn protect(
+        config: &Config,
+        address: SocketAddr,
+    ) -> Result<(Option<String>, Option<tls::Server>), Error> {
         check_logins(config).map_err(Error::Config)?;
         let users_of = users_listener(config).map_err(Error::Config)?.map(|one| one.name.clone());
-        check_exposure(config, socket.local_addr()?, users_of.is_some())?;
+        check_exposure(config, address, users_of.is_some())?;
         let tls = has_tls(config).then(|| tls::Server::load(&|key: &str| ssl_setting(config, key)));
         let unprotected =
             |why| Error::Config(format!("the schema registry cannot be protected: {why}"));
-        let tls = tls.transpose().map_err(unprotected)?.map(Arc::new);
-        Ok(Some(Self { socket, tls, users_of }))
+        Ok((users_of, tls.transpose().map_err(unprotected)?))
     }
 
     /// Its address for a client on this machine.

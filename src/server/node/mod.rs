@@ -40,6 +40,7 @@ mod notify;
 mod opening;
 mod parts;
 mod redirection;
+mod rehearsal;
 mod share_state;
 mod signals;
 #[cfg(test)]
@@ -66,6 +67,7 @@ use notify::Notifier;
 pub use parts::Environment;
 use parts::NodeParts;
 use redirection::redirect_clients;
+pub use rehearsal::{Rehearsal, rehearse};
 use signals::{heeds_hangup, quit_signal, report_on_quit, stop_signal, survive_large_files};
 
 /// How long a controlled shutdown may take.

@@ -55,7 +55,7 @@ pub(super) fn directories(
 }
 
 /// The master keys for encrypted topics.
-fn master_keys(config: &Config) -> Result<MasterKeys, Error> {
+pub(super) fn master_keys(config: &Config) -> Result<MasterKeys, Error> {
     let path = Path::new(config.encryption_keys_location());
     if path.as_os_str().is_empty() {
         return match master_key(config.log_encryption_key()).filter(|_| config.is_broker()) {

@@ -95,6 +95,10 @@ fn ports(config: &Config, process: Option<&Process>, is_running: bool) -> Vec<Po
     let own = [
         ("metrics.prometheus.listener", config.metrics_listener()),
         ("console.listener", config.console_listener()),
+        (
+            "schema.registry.listener",
+            config.schema_registry_listener().filter(|_| config.is_broker()),
+        ),
     ];
     let own = own.into_iter().filter_map(|(key, address)| Some((key.to_owned(), address?, true)));
     let is_vltava = process.is_some_and(|process| process.line.is_vltava);
