@@ -132,6 +132,15 @@ fn check_each(settings: &Settings, per_broker: bool) -> Result<(), ApiError> {
             "Cannot update these configs at default cluster level, broker id must be specified: [{names}]"
         )));
     }
+    // The healer runs on whichever controller is active. Only the rate is up to each broker.
+    let for_all = |name: &str| {
+        name.starts_with("healer.") && name != "healer.bytes.per.second" && mode(name).is_some()
+    };
+    if let Some(names) = names(&for_all).filter(|_| per_broker) {
+        return Err(invalid_request(format!(
+            "Cannot update these configs for one broker, use --entity-default: [{names}]"
+        )));
+    }
     Ok(())
 }
 

@@ -115,3 +115,11 @@ fn stored_settings_that_nobody_could_set_now_are_passed_over() {
     let left: Vec<_> = still_valid(stored.into(), true).into_keys().collect();
     assert_eq!(left, ["log.retention.ms", "no.such.key"]);
 }
+
+#[test]
+fn the_healer_is_set_for_the_whole_cluster() {
+    let refusal = answer(&node(), "BROKER 1 SET:healer.level=off").expect_err("it is one broker");
+    assert!(refusal.text().ends_with("--entity-default: [healer.level]"), "{refusal}");
+    assert!(answer(&node(), "BROKER '' SET:healer.level=off").is_ok());
+    assert!(answer(&node(), "BROKER 1 SET:healer.bytes.per.second=2048").is_ok());
+}
