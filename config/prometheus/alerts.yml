@@ -92,6 +92,22 @@ groups:
           summary: "Tiered storage does not get on with its work on {{ $labels.instance }}"
           description: "It cannot copy, delete, or read the remote log metadata. `vltava cluster status` says which, and why."
 
+      - alert: VltavaDisklessWritesFail
+        expr: rate(vltava_diskless_upload_errors_total[2m]) > 0 or rate(vltava_diskless_refused_batches_total[2m]) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "Producers of diskless topics get errors from {{ $labels.instance }}"
+          description: "The store is away, refuses the broker, or is too slow. Look for errors in the broker's log."
+
+      - alert: VltavaDisklessReadsFail
+        expr: rate(vltava_diskless_download_errors_total[2m]) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot read records of diskless topics"
+          description: "The store is away, or an object is missing. Consumers stay at their offsets."
+
       - alert: VltavaDiskFills
         expr: >-
           vltava_log_dir_free_bytes / vltava_log_dir_total_bytes < 0.1

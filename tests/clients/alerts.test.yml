@@ -106,6 +106,21 @@ tests:
           - {labels: '{alertname="VltavaRemoteCopyLags", topic="t"}', value: 1}
           - {labels: '{alertname="VltavaRemoteStorageTrouble"}', value: 1}
 
+  - name: the store of diskless topics fails, for long or only once
+    interval: 1m
+    input_series:
+      - {series: 'vltava_diskless_upload_errors_total{instance="away"}', values: "0+9x20"}
+      - {series: 'vltava_diskless_upload_errors_total{instance="once"}', values: "0x8 1x11"}
+      - {series: 'vltava_diskless_refused_batches_total{instance="slow"}', values: "0+9x20"}
+      - {series: 'vltava_diskless_download_errors_total{instance="away"}', values: "0+9x20"}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing", alertname=~"VltavaDiskless.*"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="VltavaDisklessWritesFail", instance="away"}', value: 1}
+          - {labels: '{alertname="VltavaDisklessWritesFail", instance="slow"}', value: 1}
+          - {labels: '{alertname="VltavaDisklessReadsFail", instance="away"}', value: 1}
+
   - name: a disk that has been filling for hours, and one that is only new
     interval: 1m
     input_series:

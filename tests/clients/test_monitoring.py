@@ -144,7 +144,7 @@ def test_every_name_in_an_alert_is_there(watched: tuple[Prometheus, Work, int]) 
     names = set(re.findall(r"\b(?:kafka|vltava|process)_[a-z_]+\b", re.sub(r"#.*", "", ALERTS.read_text())))
     assert len(names) > 10
     # Only nodes with tiered storage or mirrors have these. The page lists the series of such a node.
-    rare = {name for name in names if name.startswith(("vltava_remote_", "vltava_mirror_"))}
+    rare = {name for name in names if name.startswith(("vltava_remote_", "vltava_diskless_", "vltava_mirror_"))}
     assert all(f"| `{name}` |" in (TOP / "docs/metrics.md").read_text() for name in rare)
     for name in sorted(names - rare):
         until_answered(watched[0], name)
