@@ -18,7 +18,6 @@ use crate::clock::Clock;
 use crate::config::{Config, LogConfig};
 use crate::log::Log;
 use crate::log::cache::Limits;
-use crate::log::files::Files;
 use crate::log::files::memory::MemoryFiles;
 use crate::log::manager::LogManager;
 use crate::metadata::topics::PartitionRegistration;
@@ -85,8 +84,15 @@ pub(super) fn spec(
 
 /// A partition that this node leads, with its running actor. The supervisor ends it.
 pub async fn running() -> (Arc<Replica>, actix::Addr<Supervisor>) {
-    let logs = Arc::new(log_manager(MemoryFiles::new()));
-    let replica = replica_of(0);
+    running_on(MemoryFiles::new(), replica_of(0)).await
+}
+
+/// The same for a given replica on given files.
+pub(super) async fn running_on(
+    files: MemoryFiles,
+    replica: Arc<Replica>,
+) -> (Arc<Replica>, actix::Addr<Supervisor>) {
+    let logs = Arc::new(log_manager(files));
     replica.set_leadership(1, true, 0);
     let top = Supervisor::new("partitions", Intensity::per_minute(0), Clock::System)
         .child(child(spec(&logs, &replica, &Opening::new(2, 2)), &[Arbiter::current()]))

@@ -45,6 +45,7 @@ mod missing;
 mod moves;
 mod old_records;
 mod removed;
+mod unsynced;
 
 const NOW: Millis = 1_700_000_000_000;
 

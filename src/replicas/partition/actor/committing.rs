@@ -14,7 +14,6 @@ use tokio::sync::oneshot;
 use super::{Answer, PartitionActor, State, Written};
 use crate::error::ErrorCode;
 use crate::faults;
-use crate::log::Log;
 use crate::partition::append::{Acks, AppendResult, Appended};
 use crate::types::{LeaderEpoch, NONE, Offset};
 
@@ -44,18 +43,6 @@ impl Default for Uncommitted {
 }
 
 impl Uncommitted {
-    /// Notices a new leader epoch. Its first records follow the log's end.
-    pub(in crate::partition) fn enter(&mut self, epoch: LeaderEpoch, log: &Log) {
-        if log.truncations() != self.truncations {
-            // Another leader did not have the records. Other ones may have their offsets.
-            self.truncations = log.truncations();
-            self.refuse_all();
-        }
-        if epoch != self.epoch {
-            (self.epoch, self.written) = (epoch, log.log_end_offset());
-        }
-    }
-
     fn refuse_all(&mut self) {
         for waiting in self.waiting.drain(..) {
             // An error means that the caller is gone.
@@ -80,6 +67,28 @@ impl Uncommitted {
 }
 
 impl PartitionActor {
+    /// Notices a new leader epoch, whose first records follow the log's end. Gives whether this node leads, and the
+    /// epoch.
+    pub(in crate::partition) fn enter_epoch(&mut self) -> (bool, LeaderEpoch) {
+        let State::Open(log) = &self.state else { return (false, NONE) };
+        let ((leads, epoch), uncommitted) = (log.view().leadership(), &mut self.uncommitted);
+        let (end, truncations) = (log.log_end_offset(), log.truncations());
+        if truncations != uncommitted.truncations {
+            // Another leader did not have the records. Other ones may have their offsets.
+            uncommitted.truncations = truncations;
+            uncommitted.refuse_all();
+        }
+        if leads && epoch != uncommitted.epoch {
+            (uncommitted.epoch, uncommitted.written) = (epoch, end);
+            if self.syncing || !self.unsynced.is_empty() {
+                // Followers may have records that this disk still lacks. They count when the sync has ended.
+                uncommitted.written = log.recovery_point().min(end);
+                self.unsynced.push(Written { answers: Vec::new(), end, truncations });
+            }
+        }
+        (leads, epoch)
+    }
+
     /// Takes a group as written, and answers the appends in it that wait for no other replica.
     pub(in crate::partition) fn publish(&mut self, group: Written, ctx: &mut Context<Self>) {
         let State::Open(log) = &mut self.state else { return };
@@ -111,24 +120,24 @@ impl PartitionActor {
 
     /// Takes the whole log of a mirrored partition's leader as written. Its records do not come through the inbox.
     pub(in crate::partition) fn publish_mirrored(&mut self, ctx: &mut Context<Self>) {
+        let (leads, _) = self.enter_epoch();
         let State::Open(log) = &self.state else { return };
-        let (leads, epoch) = log.view().leadership();
         if leads && !log.is_failed() && self.spec.replica.settings().is_mirrored {
-            self.uncommitted.enter(epoch, log);
             let (end, truncations) = (log.log_end_offset(), log.truncations());
-            self.publish(Written { answers: Vec::new(), end, truncations }, ctx);
+            let written = Written { answers: Vec::new(), end, truncations };
+            // The fetcher's own sync may have found no room.
+            self.publish_or_sync(written, self.spec.clock.now(), ctx);
         }
     }
 
     /// Moves the high watermark as far as possible.
     pub(in crate::partition) fn commit(&mut self) {
+        let (leads, epoch) = self.enter_epoch();
         let replica = &self.spec.replica;
         let State::Open(log) = &mut self.state else { return };
-        let (leads, epoch) = log.view().leadership();
         if !leads {
             return self.uncommitted.refuse_all();
         }
-        self.uncommitted.enter(epoch, log);
         let now = self.spec.clock.monotonic();
         let Some((high_watermark, has_enough)) =
             replica.commit(log, epoch, self.uncommitted.written, now)

@@ -27,11 +27,11 @@ impl PartitionActor {
         let end_before = spec.replica.shared_view().log_end_offset();
         let opening = async move {
             let permit = spec.opening.permit(spec.replica.log_dir()).await;
-            let open = move || {
+            let work = move || {
                 let _permit = permit;
-                (spec.open)(&spec.replica, spec.clock.now())
+                open(&spec)
             };
-            crate::blocking::spawn_blocking(open).await
+            crate::blocking::spawn_blocking(work).await
         };
         ctx.wait(wrap_future::<_, Self>(opening).map(move |opened, actor, ctx| match opened {
             Ok(Ok(log)) => {
@@ -181,6 +181,21 @@ impl PartitionActor {
             ctx.stop();
         }));
     }
+}
+
+/// Opens the log. All its records count as written from then on, so those that an earlier life has not synced are
+/// synced first, if the topic asks for that.
+fn open(spec: &PartitionSpec) -> Result<Log, Error> {
+    let now = spec.clock.now();
+    let mut log = (spec.open)(&spec.replica, now)?;
+    if log.is_flush_due(now) {
+        match log.flush(log.log_end_offset(), now) {
+            // A log that stayed closed on a full disk could not free any room.
+            Err(error) if !error.is_shortage() => return Err(error),
+            _ => {}
+        }
+    }
+    Ok(log)
 }
 
 fn close(spec: &PartitionSpec, mut log: Log) {

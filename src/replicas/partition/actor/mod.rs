@@ -189,6 +189,7 @@ impl PartitionActor {
 
     /// Writes one group.
     fn write(&mut self, appends: Vec<Append>, ctx: &mut Context<Self>) {
+        let (leads, epoch) = self.enter_epoch();
         let log = match &mut self.state {
             State::Open(log) => log,
             State::AtRest => return,
@@ -201,8 +202,7 @@ impl PartitionActor {
         let mut replies = Vec::with_capacity(appends.len());
         let now = self.spec.clock.now();
         let mut questions = Vec::new();
-        let (replica, (leads, epoch)) = (&self.spec.replica, log.view().leadership());
-        self.uncommitted.enter(epoch, log);
+        let replica = &self.spec.replica;
         let has_enough = replica.has_enough_in_sync();
         let is_mirrored = prepare_mirror(replica, log);
         for append in appends {
