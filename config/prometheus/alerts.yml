@@ -190,6 +190,14 @@ groups:
           summary: "{{ $value }} partitions of the cluster mirror {{ $labels.mirror }} have failed"
           description: "`vltava cluster-mirrors --describe` has the reason. They copy nothing until --recover."
 
+      - alert: VltavaMirrorCopierFails
+        expr: sum by (mirror, part) (increase(vltava_mirror_copier_failures_total[5m])) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The cluster mirror {{ $labels.mirror }} does not copy its {{ $labels.part }}"
+          description: "`vltava cluster status` has the reason. A fail-over would find them out of date."
+
       - alert: VltavaActorsDie
         expr: sum by (instance) (increase(vltava_actor_restarts_total[15m])) > 3
         labels: {severity: warning}

@@ -9,6 +9,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::{Instant, sleep, timeout};
@@ -23,6 +24,8 @@ use crate::wire::records::BatchHeader;
 
 /// The memory of a waiting batch besides its records, roughly.
 const BATCH_COST: usize = 512;
+/// How long a failed upload counts as a trouble if no other follows: producers may have given up.
+const TROUBLE_LASTS: Duration = Duration::from_secs(60);
 
 /// Tells whether a log has neither written nor refused a reference yet.
 pub(crate) type IsLanding = Box<dyn FnMut() -> bool + Send>;
@@ -68,8 +71,8 @@ pub(super) struct Collected {
     /// The memory of all batches that are not handed over.
     cost: usize,
     gaps: Gaps,
-    /// Whether the last upload has failed. Only the first of a row is logged.
-    is_failing: bool,
+    /// When and why the last upload has failed, if it has. Only the first of a row is logged.
+    failure: Option<(Instant, String)>,
 }
 
 impl Collected {
@@ -155,6 +158,13 @@ impl Diskless {
         self.own_object(state.landing.first().map_or(state.next_out, |(number, _)| *number))
     }
 
+    /// A sentence about the last upload, if it has failed a short time ago.
+    pub(crate) fn trouble(&self) -> Option<String> {
+        let state = self.collected.lock();
+        let (_, why) = state.failure.as_ref().filter(|(at, _)| at.elapsed() < TROUBLE_LASTS)?;
+        Some(format!("diskless topics take no records: {}", why.replace('\n', " ")))
+    }
+
     async fn linger(self: Arc<Self>, number: u64) {
         sleep(self.limits.linger).await;
         let closed = {
@@ -184,7 +194,8 @@ impl Diskless {
         }
         let is_stored = failure.is_none() || faults::is_planted("reference-without-object");
         let mut state = self.collected.lock();
-        let was_failing = std::mem::replace(&mut state.is_failing, failure.is_some());
+        let noted = failure.clone().map(|why| (Instant::now(), why));
+        let was_failing = std::mem::replace(&mut state.failure, noted).is_some();
         state.end(number, load, is_stored);
         drop(state);
         if let Some(why) = failure.filter(|_| !was_failing) {

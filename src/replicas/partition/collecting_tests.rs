@@ -101,8 +101,10 @@ fn a_failed_upload_leaves_no_gap_in_a_sequence() {
         };
         memory.set_faults(Faults { is_away: true, ..Faults::default() });
         assert_eq!(outcome(0).await, Err(ErrorCode::KafkaStorageError));
+        assert!(diskless.trouble().is_some_and(|said| said.contains("take no records")));
         memory.set_faults(Faults::default());
         assert_eq!(outcome(1).await, Err(ErrorCode::KafkaStorageError));
         assert_eq!((outcome(0).await, outcome(1).await), (Ok(0), Ok(1)));
+        assert_eq!(diskless.trouble(), None);
     });
 }

@@ -111,7 +111,8 @@ impl Tier {
 
     /// The sentences about all that is wrong with it.
     pub fn troubles(&self) -> Vec<String> {
-        self.troubles.lock().values().cloned().collect()
+        let uploads = self.diskless.trouble();
+        self.troubles.lock().values().cloned().chain(uploads).collect()
     }
 
     /// Sets the sentence about one kind of trouble; none if all is well.
