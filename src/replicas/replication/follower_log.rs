@@ -73,12 +73,7 @@ pub fn carry_out(
         Task::Locate if faults::is_planted("truncated-to-high-watermark") => {
             log.truncate_to(before.high_watermark, now)?;
         }
-        Task::Locate => {
-            // The position tells the leader that this replica has the records. An earlier sync may have failed.
-            if log.is_flush_due(now) {
-                log.flush(log.log_end_offset(), now)?;
-            }
-        }
+        Task::Locate => sync_if_due(log, now)?,
         Task::Append { leader, .. } if before.is_apart(&leader) => {
             log.truncate_fully_and_start_at(leader.start, now)?;
         }
@@ -109,6 +104,10 @@ pub fn carry_out(
                     return Err(without_effect("the records"));
                 }
             }
+            if !is_expected {
+                // The fetcher that had the partition before may have appended.
+                sync_if_due(log, now)?;
+            }
             adopt(log, leader)?;
         }
         Task::Truncate(diverging) => {
@@ -122,6 +121,14 @@ pub fn carry_out(
         Task::Begin { beginning, .. } => begin(log, *beginning, now)?,
     }
     Ok(position(log))
+}
+
+/// The position tells the leader that this replica has the records, but an earlier sync may have found no room.
+fn sync_if_due(log: &mut Log, now: Millis) -> Result<(), Error> {
+    match log.is_flush_due(now) {
+        true => log.flush(log.log_end_offset(), now),
+        false => Ok(()),
+    }
 }
 
 /// Whether the uncommitted records of this log may differ from the leader's, though the leader has found no difference.
@@ -478,6 +485,22 @@ mod tests {
             let answer = Task::Append { after, records: batch.build(), leader };
             assert_eq!(carry_out(&mut log, answer, 5, 0).unwrap().end, end, "next {next}");
         }
+    }
+
+    #[test]
+    fn records_that_another_fetcher_could_not_sync_are_not_reported() {
+        let files = MemoryFiles::new();
+        let mut log = open(&files);
+        log.update_config(Arc::new(LogSettings { flush_messages: 1, ..LogSettings::default() }));
+        let after = carry_out(&mut log, Task::Locate, 4, 0).unwrap();
+        files.fill_at_sync_under(Some(Path::new("/t-0/00000000000000000000.log")));
+        assert!(log.append_as_follower(&pair(0), 4, 0).is_err());
+        let leader = LeaderOffsets { start: 0, high_watermark: 0 };
+        let answer = Task::Append { after, records: pair(0), leader };
+        assert!(carry_out(&mut log, answer.clone(), 4, 0).is_err());
+        files.fill_at_sync_under(None);
+        assert_eq!(carry_out(&mut log, answer, 4, 0).unwrap().end, 2);
+        assert_eq!(log.recovery_point(), 2);
     }
 
     #[test]

@@ -69,7 +69,10 @@ impl Uncommitted {
 impl PartitionActor {
     /// Notices a new leader epoch, whose first records follow the log's end. Gives whether this node leads, and the
     /// epoch.
-    pub(in crate::partition) fn enter_epoch(&mut self) -> (bool, LeaderEpoch) {
+    pub(in crate::partition) fn enter_epoch(
+        &mut self,
+        ctx: &mut Context<Self>,
+    ) -> (bool, LeaderEpoch) {
         let State::Open(log) = &self.state else { return (false, NONE) };
         let ((leads, epoch), uncommitted) = (log.view().leadership(), &mut self.uncommitted);
         let (end, truncations) = (log.log_end_offset(), log.truncations());
@@ -80,10 +83,15 @@ impl PartitionActor {
         }
         if leads && epoch != uncommitted.epoch {
             (uncommitted.epoch, uncommitted.written) = (epoch, end);
-            if self.syncing || !self.unsynced.is_empty() {
+            // A sync may have found no room while this node followed, or when it opened the log.
+            let is_due = log.is_flush_due(self.spec.clock.now());
+            if is_due || self.syncing || !self.unsynced.is_empty() {
                 // Followers may have records that this disk still lacks. They count when the sync has ended.
                 uncommitted.written = log.recovery_point().min(end);
                 self.unsynced.push(Written { answers: Vec::new(), end, truncations });
+                if is_due && !log.is_failed() {
+                    self.sync(ctx);
+                }
             }
         }
         (leads, epoch)
@@ -113,14 +121,14 @@ impl PartitionActor {
                     _ => answer.send(),
                 }
             }
-            self.commit();
+            self.commit(ctx);
         }
         self.check_log(ctx);
     }
 
     /// Takes the whole log of a mirrored partition's leader as written. Its records do not come through the inbox.
     pub(in crate::partition) fn publish_mirrored(&mut self, ctx: &mut Context<Self>) {
-        let (leads, _) = self.enter_epoch();
+        let (leads, _) = self.enter_epoch(ctx);
         let State::Open(log) = &self.state else { return };
         if leads && !log.is_failed() && self.spec.replica.settings().is_mirrored {
             let (end, truncations) = (log.log_end_offset(), log.truncations());
@@ -131,8 +139,8 @@ impl PartitionActor {
     }
 
     /// Moves the high watermark as far as possible.
-    pub(in crate::partition) fn commit(&mut self) {
-        let (leads, epoch) = self.enter_epoch();
+    pub(in crate::partition) fn commit(&mut self, ctx: &mut Context<Self>) {
+        let (leads, epoch) = self.enter_epoch(ctx);
         let replica = &self.spec.replica;
         let State::Open(log) = &mut self.state else { return };
         if !leads {
@@ -177,10 +185,10 @@ impl Message for Commit {
 impl Handler<Commit> for PartitionActor {
     type Result = ();
 
-    fn handle(&mut self, due: Commit, _: &mut Self::Context) {
+    fn handle(&mut self, due: Commit, ctx: &mut Self::Context) {
         // First: progress from now on needs another message.
         drop(due);
-        self.commit();
+        self.commit(ctx);
     }
 }
 

@@ -35,7 +35,7 @@ impl PartitionActor {
         };
         ctx.wait(wrap_future::<_, Self>(opening).map(move |opened, actor, ctx| match opened {
             Ok(Ok(log)) => {
-                actor.opened(log, end_before);
+                actor.opened(log, end_before, ctx);
                 actor.wait_for_flush(ctx);
             }
             Ok(Err(error)) => {
@@ -63,7 +63,7 @@ impl PartitionActor {
         false
     }
 
-    fn opened(&mut self, mut log: Log, end_before: Offset) {
+    fn opened(&mut self, mut log: Log, end_before: Offset, ctx: &mut Context<Self>) {
         if self.spec.replica.is_offline() {
             // The directory has failed in the meantime.
             self.state = State::Failed(ErrorCode::KafkaStorageError);
@@ -83,7 +83,7 @@ impl PartitionActor {
         // The settings may have changed while the log was being opened. Later changes are sent to the open log.
         log.update_config(self.spec.replica.settings().log.clone());
         self.state = State::Open(Box::new(log));
-        self.commit();
+        self.commit(ctx);
     }
 
     /// Ends this actor as failed. Waiting callers notice it by their closed channels, and answer
@@ -183,8 +183,7 @@ impl PartitionActor {
     }
 }
 
-/// Opens the log. All its records count as written from then on, so those that an earlier life has not synced are
-/// synced first, if the topic asks for that.
+/// Opens the log, and syncs the records that an earlier life has not synced, if the topic asks for that.
 fn open(spec: &PartitionSpec) -> Result<Log, Error> {
     let now = spec.clock.now();
     let mut log = (spec.open)(&spec.replica, now)?;

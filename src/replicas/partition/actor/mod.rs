@@ -189,7 +189,7 @@ impl PartitionActor {
 
     /// Writes one group.
     fn write(&mut self, appends: Vec<Append>, ctx: &mut Context<Self>) {
-        let (leads, epoch) = self.enter_epoch();
+        let (leads, epoch) = self.enter_epoch(ctx);
         let log = match &mut self.state {
             State::Open(log) => log,
             State::AtRest => return,

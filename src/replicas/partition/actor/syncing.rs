@@ -13,8 +13,8 @@ use std::time::Duration;
 use actix::fut::{ActorFutureExt, wrap_future};
 use actix::{AsyncContext, Context};
 
-use super::{ExchangeWork, PartitionActor, SHORTAGE_RETRY, State, Written};
-use crate::error::Error;
+use super::{Answer, ExchangeWork, PartitionActor, SHORTAGE_RETRY, State, Written};
+use crate::error::{Error, ErrorCode};
 use crate::log::Log;
 use crate::log::flush::FlushTask;
 use crate::types::Millis;
@@ -31,7 +31,13 @@ impl PartitionActor {
         ctx: &mut Context<Self>,
     ) {
         let State::Open(log) = &mut self.state else { return };
-        let due = !log.is_failed() && log.is_flush_due(now);
+        let due = log.is_flush_due(now);
+        if due && log.is_failed() {
+            // The batches before a roll may be in the log. They are committed when the next life has synced them.
+            let errors = written.answers.into_iter().filter(|answer| answer.result.is_err());
+            errors.for_each(Answer::send);
+            return self.fail(ctx);
+        }
         if !due && !self.syncing {
             return self.publish(written, ctx);
         }
@@ -69,7 +75,7 @@ impl PartitionActor {
     }
 
     /// Starts a sync of all that is written, unless one is under way.
-    fn sync(&mut self, ctx: &mut Context<Self>) {
+    pub(super) fn sync(&mut self, ctx: &mut Context<Self>) {
         if self.syncing {
             return;
         }
@@ -107,7 +113,9 @@ impl PartitionActor {
         (self.syncing, self.is_short) = (false, false);
         let State::Open(log) = &mut self.state else { return };
         log.flushed(task, self.spec.clock.now());
-        let due = log.is_flush_due(self.spec.clock.now());
+        // No sync moves the recovery point past a gap, so one would follow the other without end.
+        let is_in_vain = log.gap().is_some() && self.unsynced.is_empty();
+        let due = !is_in_vain && log.is_flush_due(self.spec.clock.now());
         groups.into_iter().for_each(|written| self.publish(written, ctx));
         if due {
             self.sync(ctx);
@@ -123,13 +131,8 @@ impl PartitionActor {
             tracing::warn!(partition = %self.spec.replica.name, %error, "the log is synced when there is room");
         }
         groups.append(&mut self.unsynced);
-        // As one group, without callers that are gone: this may take long, and others go on appending.
-        let last = groups.last().map(|last| (last.end, last.truncations));
-        self.unsynced.extend(last.map(|(end, truncations)| {
-            let answers = groups.into_iter().flat_map(|group| group.answers);
-            let answers = answers.filter(|answer| !answer.reply.is_closed()).collect();
-            Written { answers, end, truncations }
-        }));
+        // This may take long, and others go on appending.
+        self.unsynced.extend(merge(groups));
         ctx.run_later(SHORTAGE_RETRY, |actor, ctx| match &actor.state {
             State::Open(log) if log.needs_rewriting() => {
                 let work = |actor: &mut Self, ctx: &mut Context<Self>| {
@@ -153,6 +156,22 @@ impl PartitionActor {
     }
 }
 
+/// Joins groups into one, without callers that are gone. Refuses the appends from before a truncation: other records
+/// may have their offsets.
+fn merge(groups: Vec<Written>) -> Option<Written> {
+    let (end, truncations) = groups.last().map(|last| (last.end, last.truncations))?;
+    let mut answers = Vec::new();
+    for group in groups {
+        let waiting = group.answers.into_iter().filter(|answer| !answer.reply.is_closed());
+        if group.truncations == truncations {
+            answers.extend(waiting);
+        } else {
+            waiting.for_each(|answer| answer.refuse(ErrorCode::NotLeaderOrFollower));
+        }
+    }
+    Some(Written { answers, end, truncations })
+}
+
 /// Has a log write the files again that a failed sync may have lost. If there is no room yet, the next sync fails for
 /// the same reason, and this is repeated.
 pub(in crate::partition) fn rewrite_unsynced() -> ExchangeWork {
@@ -160,4 +179,32 @@ pub(in crate::partition) fn rewrite_unsynced() -> ExchangeWork {
         Err(error) if !error.is_shortage() => Err(error),
         _ => Ok(log),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::oneshot;
+
+    use super::*;
+    use crate::partition::append::{Acks, Appended};
+
+    #[test]
+    fn an_append_that_was_truncated_does_not_join_later_ones() {
+        let group = |truncations| {
+            let (reply, answer) = oneshot::channel();
+            let result = Ok(Appended {
+                base_offset: 0,
+                last_offset: 0,
+                append_time: -1,
+                log_start_offset: 0,
+                duplicate: false,
+            });
+            let answers = vec![Answer { reply, result, acks: Acks::All }];
+            (Written { answers, end: 1, truncations }, answer)
+        };
+        let ((cut, mut refused), (later, _waiting)) = (group(0), group(1));
+        let merged = merge(vec![cut, later]).unwrap();
+        assert_eq!((merged.answers.len(), merged.truncations), (1, 1));
+        assert!(refused.try_recv().unwrap().is_err());
+    }
 }

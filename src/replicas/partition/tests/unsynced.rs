@@ -46,3 +46,29 @@ fn records_that_an_earlier_life_has_not_synced_are_synced_before_they_count() {
         assert_eq!(offsets.await, Ok((3, 3)));
     });
 }
+
+#[test]
+fn a_new_leader_syncs_what_it_could_not_sync_as_a_follower_before_it_commits() {
+    System::new().block_on(async {
+        let files = MemoryFiles::new();
+        let (replica, _top) = running_on(files.clone(), replica_that_syncs()).await;
+        let high_watermark = || replica.with_log(|log| log.view().high_watermark());
+        lead_with_follower(&replica, 1);
+        assert_eq!(high_watermark().await, Ok(0));
+        elect(&replica, 2, 2);
+        files.fill_at_sync_under(Some(Path::new("/one/t-0/00000000000000000000.log")));
+        let copied = replica.with_log(|log| {
+            let mut batch = BatchBuilder::new().base_offset(0).partition_leader_epoch(2);
+            batch.append(0, None, Some(b"value"));
+            (log.append_as_follower(&batch.build(), 2, NOW).is_ok(), log.log_end_offset())
+        });
+        assert_eq!(copied.await, Ok((false, 1)));
+        lead_with_follower(&replica, 3);
+        assert_eq!(high_watermark().await, Ok(0));
+        follower_has(&replica, 1);
+        assert_eq!(high_watermark().await, Ok(0));
+        files.fill_at_sync_under(None);
+        until(|| replica.shared_view().high_watermark() == 1).await;
+        assert_eq!(replica.shared_view().recovery_point(), 1);
+    });
+}
