@@ -1,0 +1,119 @@
+"""The offers of each release in tests/released still work, and its data opens whole. scripts/record-release adds one.
+
+A release's `withdrawn.txt` is written by hand. It has the lines that were given up on purpose, with the reasons.
+"""
+
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+import released_commands
+import released_data
+import released_offers
+from released_data import DataNode
+from released_offers import RELEASES, TOP, Controller, Offers, lacking, lines_of, offers_of, read_lines
+
+
+@pytest.fixture(scope="module", params=sorted(folder.name for folder in RELEASES.iterdir()))
+def release(request: pytest.FixtureRequest) -> Path:
+    return RELEASES / str(request.param)
+
+
+def promised(release: Path, kind: str) -> Offers:
+    """A list without the withdrawn lines. One with facts withdraws only these."""
+    offers = offers_of(read_lines(release / f"{kind}.txt"))
+    withdrawn = read_lines(release / "withdrawn.txt") if (release / "withdrawn.txt").exists() else []
+    own = (line.removeprefix(f"{kind}: ") for line in withdrawn if line.startswith(f"{kind}: "))
+    for subject, facts in offers_of(own).items():
+        offers[subject] -= facts
+        if not facts:
+            del offers[subject]
+    assert offers
+    return offers
+
+
+def check(release: Path, kind: str, today: Callable[[], Offers], seconds: float = 0) -> None:
+    """Waits up to `seconds` for lines that come with work in the background."""
+    offers, deadline = promised(release, kind), time.monotonic() + seconds
+    while (gone := lacking(offers, today())) and time.monotonic() < deadline:
+        time.sleep(0.2)
+    assert not gone, f"{release.name}/{kind}.txt has these, and today's program has not:\n" + "\n".join(lines_of(gone))
+
+
+@pytest.fixture(scope="module")
+def upgraded(release: Path, tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[DataNode, list[str]]]:
+    """A node on the release's data that has served all of it and written more, and the contents that it has served."""
+    folder = tmp_path_factory.mktemp("upgraded")
+    released_data.unpack(release, folder)
+    with closing(DataNode(folder).start()) as node:
+        contents = sorted(released_data.contents(node))
+        released_data.go_on(node)
+        yield node, contents
+
+
+@pytest.fixture(scope="module")
+def controller(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Controller]:
+    with closing(Controller(tmp_path_factory.mktemp("controller") / "node")) as node:
+        node.serve()
+        yield node
+
+
+def test_commands_accept_their_options(release: Path) -> None:
+    offers = promised(release, "commands")
+    with ThreadPoolExecutor(2) as pool:
+        found = dict(zip(offers, pool.map(released_commands.working, offers, offers.values())))
+    check(release, "commands", lambda: {command: options for command, options in found.items() if options is not None})
+
+
+def test_settings_keep_their_types_defaults_and_effects(release: Path) -> None:
+    check(release, "settings", released_offers.settings)
+
+
+def test_the_repository_keeps_its_files_variables_and_documented_series(release: Path) -> None:
+    check(release, "files", lambda: released_offers.files(TOP))
+    check(release, "variables", lambda: released_offers.variables(TOP))
+    check(release, "metrics-documented", lambda: released_offers.documented_series(TOP))
+
+
+def test_the_data_is_served_whole(release: Path, upgraded: tuple[DataNode, list[str]]) -> None:
+    assert upgraded[1] == read_lines(release / "contents.txt")
+
+
+def test_apis_keep_their_versions(release: Path, upgraded: tuple[DataNode, list[str]], controller: Controller) -> None:
+    today = released_offers.apis("broker", upgraded[0].port()) | controller.apis
+    check(release, "apis", lambda: today)
+
+
+def test_paths_keep_their_answers(release: Path, upgraded: tuple[DataNode, list[str]]) -> None:
+    check(release, "paths", lambda: released_offers.paths(upgraded[0]))
+
+
+def test_reports_keep_their_fields(release: Path, upgraded: tuple[DataNode, list[str]]) -> None:
+    check(release, "reports", lambda: released_offers.reports(upgraded[0]))
+
+
+def test_series_keep_their_labels(release: Path, upgraded: tuple[DataNode, list[str]], controller: Controller) -> None:
+    check(release, "metrics", lambda: released_offers.series(upgraded[0].metrics), seconds=20)
+    check(release, "metrics-of-controller", lambda: released_offers.series(controller.metrics), seconds=20)
+
+
+def test_the_data_opens_without_its_snapshots_and_indexes(release: Path, tmp_path: Path) -> None:
+    """The metadata must come from the copy in sled, and the logs are checked as after a crash."""
+    released_data.unpack(release, tmp_path)
+    data = tmp_path / "data"
+    latest = max(data.glob("__cluster_metadata-0/*.checkpoint"))
+    latest.write_bytes(bytes(latest.stat().st_size))
+    for file in [data / ".kafka_cleanshutdown", data / "recovery-point-offset-checkpoint", *data.glob("*/*.*index")]:
+        file.unlink()
+    with closing(DataNode(tmp_path).start()) as node:
+        assert sorted(released_data.contents(node)) == read_lines(release / "contents.txt")
+    assert "a damaged snapshot is repaired from its backup" in (tmp_path / "data.log").read_text()
+
+
+def test_the_backup_is_restored_whole(release: Path, tmp_path: Path) -> None:
+    released_data.unpack(release, tmp_path)
+    restored = released_data.restored_contents(tmp_path / "restored", tmp_path / "backup")
+    assert restored == read_lines(release / "contents-of-backup.txt")
