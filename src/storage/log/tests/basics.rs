@@ -516,6 +516,16 @@ fn the_epoch_of_a_leader_that_never_wrote_ends_where_the_next_begins() {
     assert_eq!(log.view().end_offset_for_epoch(EPOCH + 5), None);
 }
 
+/// A follower that begins from remote storage asks so for the epoch of the last record.
+#[test]
+fn an_epoch_whose_batches_were_all_refused_is_not_that_of_the_last_record() {
+    let mut log = open(&memory(), LogSettings::default());
+    append(&mut log, batch(3, 10, NOW)).unwrap();
+    log.assign_epoch(EPOCH + 2, 3).unwrap();
+    log.view().set_leader(true, EPOCH + 4);
+    assert_eq!(log.view().end_offset_for_epoch(EPOCH + 3), Some((EPOCH, 3)));
+}
+
 #[test]
 fn a_copy_of_a_compacted_log_keeps_the_starts_of_its_epochs() {
     let (files, other) = (memory(), memory());

@@ -431,6 +431,14 @@ impl PartitionView {
             return Some((epoch, unwritten.start_offset));
         }
         let epochs = self.epochs.read();
+        let latest = epochs.latest().map(|latest| latest.start_offset);
+        if let Some(unwritten) = unwritten.filter(|next| Some(next.start_offset) == latest) {
+            // The last epoch has no records, because its only batch was refused or repeated. No copy in remote storage
+            // has that epoch, so the answer is the one that follows the first write.
+            let mut later = epochs.clone();
+            later.assign(unwritten.epoch, unwritten.start_offset);
+            return later.end_offset_for(epoch, self.log_end_offset());
+        }
         epochs.end_offset_for(epoch, self.log_end_offset()).or_else(|| {
             // A leader of `epoch` that has not written anything either: it ended where the present one begins.
             let unwritten = unwritten.filter(|unwritten| (0..unwritten.epoch).contains(&epoch))?;
