@@ -77,13 +77,14 @@ fn node(command: &Command, now: Millis) -> Outcome<Machine> {
     let earlier: Option<String> = args.lookup_parse("before")?;
     let is_controller = args.lookup_parse("controller")?.unwrap_or(false);
     let auto_join = args.lookup_parse("join")?.unwrap_or(false);
+    let synced = args.lookup_parse("synced")?;
     args.reject_rest()?;
     let mut shape = Shape::default();
     for end in log.split(',').filter(|end| !end.is_empty()) {
         let OffsetAndEpoch { offset, epoch } = position(end)?;
         shape.append(epoch, offset - shape.end);
     }
-    shape.synced = shape.end;
+    shape.synced = synced.unwrap_or(shape.end);
     let in_log = in_log.or(bootstrap.then_some(-1));
     let history = match in_log {
         Some(offset) => {

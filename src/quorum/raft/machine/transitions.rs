@@ -67,16 +67,17 @@ impl Machine {
 
     /// Changes the role: what rests on the old one ends, and the new one is written and published.
     ///
-    /// A leader drops the part of its log that it has not synced: nobody counts on it, and some of it may not even be
-    /// written.
+    /// A leader drops those of its own records that it has not synced: nobody counts on them, and some may not even be
+    /// written. Earlier ones stay. The only voter leads before its first sync, and they may be committed.
     pub(in crate::raft) fn enter(&mut self, role: Role) -> Vec<Effect> {
         let (known, written) = (self.leader(), self.election_state());
         let mut left = Vec::new();
         if let Role::Leader(leader) = &mut self.role {
             left.extend(leader.waiting.drain(..).map(refuse));
             left.extend(abandon(leader.change.take()));
-            if self.shape.synced < self.shape.end {
-                self.shape.truncate(self.shape.synced);
+            let kept = self.shape.synced.max(leader.epoch_start);
+            if kept < self.shape.end {
+                self.shape.truncate(kept);
                 self.history.truncate(self.shape.end);
                 left.push(Effect::Truncate(self.shape.end));
             }
