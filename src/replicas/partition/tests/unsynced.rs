@@ -48,7 +48,7 @@ fn records_that_an_earlier_life_has_not_synced_are_synced_before_they_count() {
 }
 
 #[test]
-fn a_new_leader_syncs_what_it_could_not_sync_as_a_follower_before_it_commits() {
+fn a_new_leader_syncs_the_records_of_its_time_as_a_follower_before_it_commits() {
     System::new().block_on(async {
         let files = MemoryFiles::new();
         let (replica, _top) = running_on(files.clone(), replica_that_syncs()).await;

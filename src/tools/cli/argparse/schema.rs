@@ -1,7 +1,7 @@
 //! The options described by a help text.
 
 /// Options that came later than another one with the same beginning. Abbreviations go on to mean the older one.
-const YOUNGER: [&str; 1] = ["--record-key-range"];
+const YOUNGER: [&str; 2] = ["--record-key-range", "--ack-pattern"];
 
 /// The number of values of an option.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -44,7 +44,11 @@ async fn drain(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
         return Err(Failure::new(format!("broker {id} does not serve: start it first")));
     }
     if parsed.has("dry-run") {
-        say(&format!("{}\n", preview(&layout, id, undo, with_replicas)));
+        let text = preview(&layout, id, undo, with_replicas);
+        match parsed.has("json") {
+            true => say(&format!("{}\n", json!({"broker": id, "preview": text}))),
+            false => say(&format!("{text}\n")),
+        }
         return Ok(0);
     }
     moving::check_idle(cluster).await?;
