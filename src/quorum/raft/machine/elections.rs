@@ -194,9 +194,10 @@ impl Machine {
         let is_other = known.leader_id.is_some_and(|known| known != leader_id);
         let is_stranger =
             self.history.kraft_version() == 0 && self.voters().get(leader_id).is_none();
-        // Nobody wins an election without the vote of the only voter.
-        let is_impossible =
-            self.voters().is_only(self.settings.me) && leader_id != self.settings.me.id;
+        // Nobody wins an election without the vote of the only voter. But its leader may just have left the voters.
+        let is_followed = known == LeaderAndEpoch { leader_id: Some(leader_id), epoch };
+        let me = self.settings.me;
+        let is_impossible = self.voters().is_only(me) && leader_id != me.id && !is_followed;
         if is_stranger || is_impossible || epoch == known.epoch && is_other {
             return Err(ErrorCode::InconsistentVoterSet);
         }
