@@ -110,7 +110,7 @@ fn store(
         retention_bytes: -1,
         retention_ms: -1,
     };
-    Store::open(Arc::new(files.clone()), Path::new(DATA), cache, settings, false, NOW)
+    Store::open(Arc::new(files.clone()), Path::new(DATA), cache, settings, NOW)
 }
 
 /// The first records of the node's own cluster.

@@ -390,7 +390,6 @@ fn a_snapshot_stands_for_the_log_before_it() {
             Path::new("/data"),
             Arc::default(),
             settings(),
-            false,
             0,
         );
         let loaded = store.unwrap().0.load(3).unwrap();
@@ -479,7 +478,6 @@ fn an_observer_follows_the_log_and_falls_back_on_snapshots() {
             Path::new("/data"),
             Arc::default(),
             settings(),
-            false,
             0,
         );
         let loaded = store.unwrap().0.load(5).unwrap();

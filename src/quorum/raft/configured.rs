@@ -72,7 +72,7 @@ mod tests {
     fn a_change_by_more_than_one_voter_is_not_safe() {
         let spec = spec(&MemoryFiles::new());
         let (store, opened) =
-            Store::open(spec.files, &spec.log_dir, spec.cache, spec.store, false, 0).unwrap();
+            Store::open(spec.files, &spec.log_dir, spec.cache, spec.store, 0).unwrap();
         let configure = |ids: &[NodeId]| follow_change(&store, opened.state, &of(ids)).unwrap();
         assert!(configure(&[1]), "a new controller");
         store.write_state(opened.state, &of(&[1, 2, 3])).unwrap();

@@ -84,8 +84,7 @@ pub const fn snapshot_id(at: OffsetAndEpoch) -> SnapshotId {
 }
 
 impl Store {
-    /// Opens the metadata log in `log_dir` (`metadata.log.dir`), or begins one there. One that is `reopened` by the
-    /// same process is written again where a sync may have failed.
+    /// Opens the metadata log in `log_dir` (`metadata.log.dir`), or begins one there.
     ///
     /// Errors: `Io`; `Corrupt` for an election state that cannot be read, or a log that lacks what no snapshot has.
     pub fn open(
@@ -93,7 +92,6 @@ impl Store {
         log_dir: &Path,
         cache: Arc<Cache>,
         settings: StoreSettings,
-        reopened: bool,
         now: Millis,
     ) -> Result<(Self, Opened), Error> {
         let partition = TopicPartition::new(METADATA_TOPIC, 0);
@@ -118,7 +116,9 @@ impl Store {
         let options = OpenOptions {
             // The records that a snapshot covers were on the disk before it was written.
             recovery_point: latest.map_or(0, |id| id.offset),
-            reopened,
+            // The rest is written again. A sync may have failed, also in an earlier process: then records can be read
+            // that the disk never got, and no later sync covers them.
+            reopened: true,
             cache,
             now,
             ..OpenOptions::default()
@@ -512,7 +512,7 @@ mod tests {
         let (segment_bytes, segment_ms, retention_bytes, retention_ms) = (1 << 30, 1_000, -1, -1);
         let settings = StoreSettings { segment_bytes, segment_ms, retention_bytes, retention_ms };
         let log_dir = Path::new("/data");
-        Store::open(Arc::new(files), log_dir, Arc::default(), settings, false, 0).unwrap()
+        Store::open(Arc::new(files), log_dir, Arc::default(), settings, 0).unwrap()
     }
 
     #[test]
@@ -547,8 +547,27 @@ mod tests {
         store.append(&batch.build(), 0).unwrap();
         assert!(store.truncate(99, 0).unwrap());
         let (files, log_dir) = (store.files.clone(), Path::new("/data"));
-        let reopened = Store::open(files, log_dir, Arc::default(), store.settings, true, 0);
+        let reopened = Store::open(files, log_dir, Arc::default(), store.settings, 0);
         assert_eq!(reopened.unwrap().1.shape.end(), OffsetAndEpoch::default());
+    }
+
+    #[test]
+    fn records_whose_sync_has_failed_in_an_earlier_process_reach_the_disk() {
+        let (mut files, log_dir) = (MemoryFiles::new(), Path::new("/data"));
+        files.create_dir(log_dir).unwrap();
+        files.fsync_dir(Path::new("/")).unwrap();
+        let settings = behind(&[]).0.settings;
+        let open = |files: MemoryFiles| {
+            Store::open(Arc::new(files), log_dir, Arc::default(), settings.clone(), 0).unwrap().0
+        };
+        for (offset, has_room) in [(0, false), (1, true)] {
+            let mut store = open(files.clone());
+            store.append(&batch::encode(offset, 1, 0, &[Bytes::from_static(b"a")]), 0).unwrap();
+            files.fill_at_sync_under((!has_room).then_some(log_dir));
+            assert_eq!(store.flush(0).is_ok(), has_room);
+            files = files.after_kill();
+        }
+        assert_eq!(open(files.after_power_loss(0)).log().log_end_offset(), 2);
     }
 
     #[test]
@@ -557,7 +576,7 @@ mod tests {
         // Everything is too much and too old.
         let (segment_bytes, segment_ms, retention_bytes, retention_ms) = (100, 1_000, 1, 1);
         let settings = StoreSettings { segment_bytes, segment_ms, retention_bytes, retention_ms };
-        let opened = Store::open(files.clone(), log_dir, Arc::default(), settings, false, 0);
+        let opened = Store::open(files.clone(), log_dir, Arc::default(), settings, 0);
         let mut store = opened.unwrap().0;
         for offset in 0..10 {
             let mut batch = BatchBuilder::new().base_offset(offset).partition_leader_epoch(4);

@@ -182,7 +182,6 @@ impl QuorumActor {
             &spec.log_dir,
             Arc::clone(&spec.cache),
             spec.store.clone(),
-            self.quorum.0.view.load().is_some(),
             now,
         )?;
         let Opened { state, mut shape, history } = opened;
