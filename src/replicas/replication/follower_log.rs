@@ -136,6 +136,7 @@ fn sync_if_due(log: &mut Log, now: Millis) -> Result<(), Error> {
 /// A leader that has copied a compacted log, or recovered one, takes the start of each epoch from the first batch that
 /// compaction has left. That is too late, and so the epoch before seems to include records that it never had.
 /// Compaction removes only committed records. So this concerns only a follower that lacks some, and cannot be elected.
+/// The exception is a log that ends inside of its leader's final gap, behind the first offset of that gap.
 /// A topic that is compacted no longer shows its past by the offsets that the leader's records skip.
 fn has_unproven_tail(
     log: &Log,
@@ -485,6 +486,23 @@ mod tests {
             let answer = Task::Append { after, records: batch.build(), leader };
             assert_eq!(carry_out(&mut log, answer, 5, 0).unwrap().end, end, "next {next}");
         }
+    }
+
+    #[test]
+    fn a_follower_that_is_in_sync_before_a_final_gap_keeps_its_records() {
+        let (mut leading, mut log) = (open(&MemoryFiles::new()), open(&MemoryFiles::new()));
+        leading.append_as_follower(&pair(0), 4, 0).unwrap();
+        leading.skip_to(50, 0).unwrap();
+        leading.set_high_watermark(50);
+        assert_eq!(leading.view().behind_gap(2), 50);
+        let told = [0, 2, 50].map(|end| leading.view().high_watermark_for_follower(end));
+        assert_eq!(told, [50, 2, 50]);
+        log.update_config(Arc::new(LogSettings { compact: true, ..LogSettings::default() }));
+        log.append_as_follower(&pair(0), 4, 0).unwrap();
+        let (after, leader) = (position(&log), LeaderOffsets { start: 0, high_watermark: told[1] });
+        let answer = Task::Append { after, records: Bytes::new(), leader };
+        let done = carry_out(&mut log, answer, 5, 0).unwrap();
+        assert_eq!((done.end, done.high_watermark), (2, 2));
     }
 
     #[test]

@@ -459,7 +459,10 @@ async fn try_read(
     };
     let mut data = PartitionData {
         partition_index: wanted.partition,
-        high_watermark: view.high_watermark(),
+        high_watermark: match limits.follower {
+            Some(_) => view.high_watermark_for_follower(wanted.fetch_offset),
+            None => view.high_watermark(),
+        },
         last_stable_offset: view.last_stable_offset(),
         log_start_offset: view.log_start_offset(),
         ..Default::default()
