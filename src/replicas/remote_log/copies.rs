@@ -117,14 +117,16 @@ impl Copies {
     }
 
     /// The finished copy behind which a follower begins, if it wants the leader's records from `at` on. The record
-    /// before has the leader epoch `epoch_before`.
+    /// before has the leader epoch `epoch_before`. The epoch of `at` ends at `epoch_end` in the leader's log.
     ///
     /// After an unclean election a copy may go on with records that the leader lacks. A follower that begins behind it
-    /// is cut, and must begin again. A copy that ends right before `at` has no such records, so it comes first.
+    /// is cut, and must begin again. A copy that ends right before `at` has no such records, so it comes first. Of the
+    /// others, one in which that epoch ends elsewhere comes last.
     pub(crate) fn for_follower(
         &self,
         at: EpochEntry,
         epoch_before: LeaderEpoch,
+        epoch_end: Option<Offset>,
     ) -> Option<&SegmentCopy> {
         let last = at.start_offset - 1;
         let ends_there = |copy: &&SegmentCopy| {
@@ -134,10 +136,23 @@ impl Copies {
         let may_agree = |copy: &&SegmentCopy| {
             epoch_before == at.epoch || copy.epochs().any(|entry| entry == at)
         };
+        let fits = |copy: &&SegmentCopy| {
+            let run = copy.runs().find(|(epoch, _)| *epoch == at.epoch);
+            run.zip(epoch_end).is_some_and(|((_, offsets), end)| {
+                let is_last_run = offsets.end > copy.end_offset;
+                offsets.contains(&at.start_offset)
+                    && (offsets.end == end || (is_last_run && offsets.end < end))
+            })
+        };
+        let furthest = self
+            .find(last, epoch_before)
+            .filter(may_agree)
+            .or_else(|| self.find(at.start_offset, at.epoch));
         self.around(last)
             .find(ends_there)
-            .or_else(|| self.find(last, epoch_before).filter(may_agree))
-            .or_else(|| self.find(at.start_offset, at.epoch))
+            .or_else(|| furthest.filter(fits))
+            .or_else(|| self.around(at.start_offset).find(fits))
+            .or(furthest)
     }
 
     /// The finished copy with the record at `offset` of a log with these epochs. Of several, one that has no other

@@ -131,12 +131,26 @@ fn a_follower_does_not_begin_behind_records_that_its_leader_lacks() {
         started(3, 50..80, &[(1, 50)]),
     ]);
     let chosen = |copies: &Copies, epoch, start_offset| {
-        name(copies.for_follower(EpochEntry { epoch, start_offset }, 1))
+        name(copies.for_follower(EpochEntry { epoch, start_offset }, 1, None))
     };
     assert_eq!([chosen(&copies, 1, 50), chosen(&copies, 2, 80)], [Some(2), Some(3)]);
     // No copy ends where the leader's segments do.
     let copies = finished([started(1, 0..70, &[(1, 0)]), started(2, 70..120, &[(1, 70), (2, 80)])]);
     assert_eq!([chosen(&copies, 1, 50), chosen(&copies, 2, 80)], [Some(1), Some(2)]);
+}
+
+#[test]
+fn a_follower_begins_behind_a_copy_whose_epoch_ends_as_in_its_leader() {
+    // No copy ends at 50, where the leader's local log begins.
+    let copies = finished([
+        started(1, 0..100, &[(1, 0)]),
+        started(2, 0..90, &[(1, 0), (2, 60)]),
+        started(3, 0..70, &[(1, 0)]),
+    ]);
+    let at = EpochEntry { epoch: 1, start_offset: 50 };
+    let chosen = [Some(100), Some(80), Some(60), None]
+        .map(|epoch_end| name(copies.for_follower(at, 1, epoch_end)));
+    assert_eq!(chosen, [Some(1), Some(3), Some(2), Some(1)]);
 }
 
 #[test]

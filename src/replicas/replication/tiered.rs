@@ -44,6 +44,8 @@ pub(super) struct Target {
     at: EpochEntry,
     /// The leader epoch of the record before it.
     epoch_before: LeaderEpoch,
+    /// The end of the offset's epoch, if the leader has told it.
+    epoch_end: Option<Offset>,
 }
 
 /// Asks the leader for the targets of these partitions. `skips_copied` is the setting of KIP-1023.
@@ -71,31 +73,39 @@ pub(super) async fn ask_targets(
             None | Some(Err(ErrorCode::UnsupportedVersion)) => found(&local)?,
             Some(pending) => pending?,
         };
-        Ok(Target { log_start: found(&start)?.start_offset, at, epoch_before: at.epoch })
+        let log_start = found(&start)?.start_offset;
+        Ok(Target { log_start, at, epoch_before: at.epoch, epoch_end: None })
     };
     let mut targets: Vec<_> = moved.into_iter().map(|one| (target_of(&one), one)).collect();
-    let request = earlier_epochs(follower, &targets);
-    if !request.topics.is_empty() {
-        let response = connection.ask(&request).await.map_err(ErrorCode::from);
-        for (target, one) in &mut targets {
-            *target = target.and_then(|target| with_epoch_before(target, one, &response));
+    let ask_ends = async |request: OffsetForLeaderEpochRequest| {
+        if request.topics.is_empty() {
+            return Ok(OffsetForLeaderEpochResponse::default());
         }
+        connection.ask(&request).await.map_err(ErrorCode::from)
+    };
+    let (earlier, own) = (epoch_ends(follower, &targets, 1), epoch_ends(follower, &targets, 0));
+    let (earlier, own) = tokio::join!(biased; ask_ends(earlier), ask_ends(own));
+    for (target, one) in &mut targets {
+        let epoch_end = end_in(&own, one).ok().map(|(_, end)| end).filter(|end| *end >= 0);
+        *target = target
+            .and_then(|target| with_epoch_before(Target { epoch_end, ..target }, one, &earlier));
     }
     targets.into_iter().map(|(target, one)| (one, target)).collect()
 }
 
-/// Asks where the epochs before those of the targets end.
-fn earlier_epochs(
+/// Asks where the epochs end that are `back` before those of the targets.
+fn epoch_ends(
     follower: Follower,
     targets: &[(Result<Target, ErrorCode>, Moved)],
+    back: LeaderEpoch,
 ) -> OffsetForLeaderEpochRequest {
     let mut topics: Vec<OffsetForLeaderTopic> = Vec::new();
     for (target, Moved { id, followed, .. }) in targets {
-        let Some(target) = target.ok().filter(|target| target.at.epoch > 0) else { continue };
+        let Some(target) = target.ok().filter(|target| target.at.epoch >= back) else { continue };
         let partition = OffsetForLeaderPartition {
             partition: id.partition,
             current_leader_epoch: followed.leader_epoch,
-            leader_epoch: target.at.epoch - 1,
+            leader_epoch: target.at.epoch - back,
             ..Default::default()
         };
         match topics.iter_mut().rfind(|known| *known.topic == *followed.topic) {
@@ -113,22 +123,28 @@ fn earlier_epochs(
 /// Corrects the epoch before a target that is the first offset of its own epoch.
 fn with_epoch_before(
     target: Target,
-    Moved { id, followed, .. }: &Moved,
+    moved: &Moved,
     response: &Result<OffsetForLeaderEpochResponse, ErrorCode>,
 ) -> Result<Target, ErrorCode> {
     if target.at.epoch <= 0 {
         return Ok(target);
     }
+    let (epoch_before, end) = end_in(response, moved)?;
+    Ok(if end >= target.at.start_offset { Target { epoch_before, ..target } } else { target })
+}
+
+/// The epoch and its end that the leader has answered for a partition.
+fn end_in(
+    response: &Result<OffsetForLeaderEpochResponse, ErrorCode>,
+    Moved { id, followed, .. }: &Moved,
+) -> Result<(LeaderEpoch, Offset), ErrorCode> {
     let topics = response.as_ref().map_err(|code| *code)?.topics.iter();
     let mut ends =
         topics.filter(|one| *one.topic == *followed.topic).flat_map(|one| &one.partitions);
     let end = ends.find(|one| one.partition == id.partition);
     let end = end.ok_or(ErrorCode::UnknownTopicOrPartition)?;
     match end.error_code {
-        0 if end.end_offset >= target.at.start_offset => {
-            Ok(Target { epoch_before: end.leader_epoch, ..target })
-        }
-        0 => Ok(target),
+        0 => Ok((end.leader_epoch, end.end_offset)),
         code => Err(ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError)),
     }
 }
@@ -179,10 +195,10 @@ async fn try_next_task(spec: &FetcherSpec, moved: &Moved, target: Target) -> Res
 
 /// The state of the log at the end of the copy that has the record before the target.
 async fn beginning(tier: &Tier, id: &TopicIdPartition, target: Target) -> Result<Beginning, Error> {
-    let Target { log_start, at, epoch_before } = target;
+    let Target { log_start, at, epoch_before, epoch_end } = target;
     let copies =
         tier.copies(id).ok_or_else(|| not_yet("the metadata of the copies is not read yet"))?;
-    let copy = copies.for_follower(at, epoch_before).ok_or_else(|| {
+    let copy = copies.for_follower(at, epoch_before, epoch_end).ok_or_else(|| {
         not_yet(&format!("no copy has the offset {} of epoch {epoch_before}", at.start_offset - 1))
     })?;
     let (key, offset) = (copies.key(copy), copy.end_offset.saturating_add(1));
