@@ -32,7 +32,7 @@ pub(crate) type IsLanding = Box<dyn FnMut() -> bool + Send>;
 
 /// A batch whose producer waits for an answer, and the way to its log.
 pub(crate) trait PendingBatch: Send {
-    /// Its partition, with the present leader epoch.
+    /// Its partition, with the epoch in which its leader has taken over from another node.
     fn partition(&self) -> (TopicIdPartition, LeaderEpoch);
     /// The bytes for the log: first the batch, then its reference.
     fn records(&mut self) -> &mut Bytes;

@@ -16,7 +16,8 @@ const GAPS_MAX: usize = 65_536;
 /// How long a gap lasts. The lost batch may be a late repetition, which its producer never sends again.
 const GAP_MAX: Duration = Duration::from_secs(30);
 
-/// A partition in a leader epoch. In a later epoch another leader may have taken the lost batch.
+/// A partition, with the epoch in which its leader has taken over from another node. A gap outlasts a new epoch of the
+/// same leader, but no other leader: that one may have taken the lost batch.
 pub(super) type Led = (TopicIdPartition, LeaderEpoch);
 type Key = (Led, i64, i16);
 

@@ -19,7 +19,7 @@ struct Pending {
 
 impl PendingBatch for Pending {
     fn partition(&self) -> (TopicIdPartition, LeaderEpoch) {
-        (self.replica.id, self.replica.leader_epoch())
+        (self.replica.id, self.replica.led_since())
     }
 
     fn records(&mut self) -> &mut Bytes {

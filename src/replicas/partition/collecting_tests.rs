@@ -1,26 +1,41 @@
 //! A diskless replica with the collector and the readers, on a store in memory.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 use vltava_objects::object_store::{Faults, Memory};
 
-use crate::archive::{Archive, Settings, Surroundings};
+use crate::archive::{Archive, NewCopy, Settings, Surroundings};
 use crate::clock::Clock;
-use crate::config::Config;
+use crate::config::{Config, LogConfig};
 use crate::diskless::Diskless;
 use crate::error::ErrorCode;
+use crate::log::epochs::EpochEntry;
+use crate::log::files::Files as _;
 use crate::log::files::memory::MemoryFiles;
+use crate::metrics::Metrics;
 use crate::partition::append::{Append, AppendResult};
 use crate::partition::replica::Replica;
-use crate::partition::testing::running;
+use crate::partition::settings::ReplicaSettings;
+use crate::partition::table::PartitionTable;
+use crate::partition::testing::{config, elect, running};
+use crate::remote_log::{Copies, CopyState, SegmentCopy, Tier};
+use crate::remote_read::Remote;
+use crate::types::{NONE, Uuid};
 use crate::wire::records::{BatchBuilder, BatchHeader, split};
 
 /// A broker that closes an object after each batch, and gives a request to the store up after `patience`.
 fn broker(memory: &Memory, patience: Duration) -> Arc<Diskless> {
+    tier(memory, patience).diskless
+}
+
+/// The tiered storage of such a broker.
+fn tier(memory: &Memory, patience: Duration) -> Tier {
     let keys = [
         ("chunk.size", "1000"),
         ("storage.root", "/nowhere"),
@@ -39,7 +54,9 @@ fn broker(memory: &Memory, patience: Duration) -> Arc<Diskless> {
         store: Some(memory.hasty_store(patience)),
     };
     let config = Config::combined([("log.dirs", "/data"), ("diskless.object.bytes", "1")]);
-    Diskless::new(Archive::open(&settings, surroundings).unwrap(), "cluster", &config)
+    let storage = Archive::open(&settings, surroundings).unwrap();
+    let config = Arc::new(ArcSwap::from_pointee(config));
+    Tier::new(storage, "cluster", 1, config, Clock::manual(0), Metrics::new())
 }
 
 fn batch(sequence: i32) -> (BatchHeader, Bytes) {
@@ -106,5 +123,83 @@ fn a_failed_upload_leaves_no_gap_in_a_sequence() {
         assert_eq!(outcome(1).await, Err(ErrorCode::KafkaStorageError));
         assert_eq!((outcome(0).await, outcome(1).await), (Ok(0), Ok(1)));
         assert_eq!(diskless.trouble(), None);
+    });
+}
+
+#[test]
+fn a_gap_in_a_sequence_lasts_until_another_node_has_led() {
+    actix_rt::System::new().block_on(async {
+        let ((replica, _partition), memory) = (running().await, Memory::new(Clock::manual(0)));
+        let diskless = broker(&memory, Duration::from_millis(500));
+        let outcome = async |sequence| {
+            let answer = send(&diskless, &replica, sequence).await.unwrap();
+            answer.map(|appended| appended.base_offset).map_err(|error| error.code)
+        };
+        memory.set_faults(Faults { is_away: true, ..Faults::default() });
+        assert_eq!(outcome(0).await, Err(ErrorCode::KafkaStorageError));
+        memory.set_faults(Faults::default());
+        elect(&replica, 1, 1);
+        assert_eq!(outcome(1).await, Err(ErrorCode::KafkaStorageError));
+        elect(&replica, NONE, 2);
+        elect(&replica, 1, 3);
+        assert_eq!(outcome(1).await, Err(ErrorCode::KafkaStorageError));
+        elect(&replica, 2, 4);
+        elect(&replica, 1, 5);
+        assert_eq!(outcome(1).await, Ok(0), "node 2 may have taken the first batch");
+    });
+}
+
+/// Adds a finished copy of the offsets 0 and 1, which has a record only at the first.
+async fn copy_with_a_gap(tier: &Tier, replica: &Replica) {
+    let (files, bytes) = (MemoryFiles::new(), batch(0).1);
+    files.create_dir(Path::new("/logs")).unwrap();
+    let log = files.create(Path::new("/logs/log")).unwrap();
+    log.write_at(&bytes, 0).unwrap();
+    let epochs = vec![EpochEntry { epoch: 0, start_offset: 0 }];
+    let mut copy = SegmentCopy::new(Uuid::from_bytes([9; 16]), 0..2, epochs).unwrap();
+    (copy.size, copy.state) = (u32::try_from(bytes.len()).unwrap(), CopyState::Finished);
+    let new = NewCopy {
+        key: Copies::new("t", replica.id).key(&copy),
+        end_offset: 1,
+        max_timestamp: 5,
+        broker_id: 1,
+        event_timestamp: 5,
+        leader_epochs: vec![(0, 0)],
+        log,
+        size: copy.size.into(),
+        offset_index: Bytes::new(),
+        time_index: Bytes::new(),
+        producers: "producers".into(),
+        leader_epoch_checkpoint: "epochs".into(),
+        transactions: None,
+    };
+    tier.storage.copy(new).await.unwrap();
+    tier.change_catalogs(|catalogs| {
+        let catalog = catalogs.entry(0).or_default();
+        catalog.needed_offset = Some(0);
+        catalog.restore(&copy.record(("t", replica.id), 1));
+    });
+}
+
+#[test]
+fn a_reader_gets_real_batches_behind_a_last_copy_that_ends_in_a_gap() {
+    actix_rt::System::new().block_on(async {
+        let ((replica, _partition), memory) = (running().await, Memory::new(Clock::manual(0)));
+        let overrides = BTreeMap::from([("diskless.enable".to_owned(), "true".to_owned())]);
+        let topic = Arc::new(LogConfig::lenient(&config(), &overrides));
+        replica.set_settings(ReplicaSettings::new(topic, &config()));
+        let tier = Arc::new(tier(&memory, Duration::from_secs(60)));
+        for sequence in 0..3 {
+            send(&tier.diskless, &replica, sequence).await.unwrap().unwrap();
+        }
+        copy_with_a_gap(&tier, &replica).await;
+        let (table, view) = (PartitionTable::with_tier(Some(tier)), replica.view().await.unwrap());
+        let remote = Remote::new(&table, &replica, &view).unwrap();
+        let read = remote.read((1, 3), 1 << 20, false).await.unwrap();
+        let found: Vec<_> = split(&read.bytes)
+            .flatten()
+            .map(|one| (one.header().base_offset, one.bytes().ends_with(b"value\0")))
+            .collect();
+        assert_eq!(found, [(2, true)]);
     });
 }

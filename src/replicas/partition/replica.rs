@@ -38,6 +38,8 @@ pub struct Replica {
     log_dir: AtomicUsize,
     /// The leader in the metadata; −1 for none.
     leader: AtomicI32,
+    /// The last node that has led, and the first epoch in which it has led since another one did.
+    last_leader: Mutex<(NodeId, LeaderEpoch)>,
     /// Whether the log is open. Otherwise the view is empty or out of date.
     open: AtomicBool,
     view: Arc<PartitionView>,
@@ -85,6 +87,7 @@ impl Replica {
             id,
             log_dir: AtomicUsize::new(log_dir),
             leader: AtomicI32::new(NONE),
+            last_leader: Mutex::new((NONE, NONE)),
             open: AtomicBool::new(false),
             settings: ArcSwap::from_pointee(settings),
             traffic: Arc::new(PartitionCounts::new(traffic)),
@@ -144,8 +147,18 @@ impl Replica {
 
     /// Sets the leadership from the metadata.
     pub(super) fn set_leadership(&self, leader: NodeId, here: bool, leader_epoch: LeaderEpoch) {
+        let mut last = self.last_leader.lock();
+        if leader != NONE && leader != last.0 {
+            *last = (leader, leader_epoch);
+        }
+        drop(last);
         self.leader.store(leader, Ordering::Release);
         self.view.set_leader(here, leader_epoch);
+    }
+
+    /// The epoch since which no other node than the last leader has led, as far as this node has seen.
+    pub(super) fn led_since(&self) -> LeaderEpoch {
+        self.last_leader.lock().1
     }
 
     pub(super) fn set_settings(&self, settings: ReplicaSettings) {

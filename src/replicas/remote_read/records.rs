@@ -93,13 +93,19 @@ impl Remote {
             }
             // The copy ends in offsets without records: the topic was compacted once.
             from = piece.until.max(from + 1);
-            if from < up_to && from >= self.view.local_start_offset() && !self.replica.is_diskless()
-            {
+            if from >= up_to || from < self.view.local_start_offset() {
+                continue;
+            }
+            if !self.replica.is_diskless() {
                 let view = self.view.clone();
                 return aside(move || {
                     Ok(view.read(from, max_bytes, true, up_to)?.to_vec()?.into())
                 })
                 .await;
+            }
+            // A copy comes first: the shared objects of its records may be gone.
+            if self.piece(from).is_err() {
+                return self.tier.diskless.read_real(&self.view, (from, up_to), max_bytes).await;
             }
         }
         Ok(Bytes::new())
