@@ -60,23 +60,31 @@ pub(super) async fn count(cluster: &mut Cluster) -> Result<Value, Fault> {
         let name = named(topic);
         topic.partitions.iter().map(move |one| TopicPartition::new(name, one.partition_index))
     });
-    let ends = offsets(cluster, places, LATEST).await?;
+    let mut ends: BTreeMap<_, Option<Offset>> = places.map(|place| (place, None)).collect();
+    let known = offsets(cluster, ends.keys().cloned(), LATEST).await?;
+    ends.extend(known.into_iter().map(|(place, end)| (place, Some(end))));
     Ok(summed(&ends, &committed))
 }
 
+/// A sum with an unknown part is unknown: without that part, a plot would fall while a partition is offline.
+fn add(sum: &mut Option<Offset>, part: Option<Offset>) {
+    *sum = sum.zip(part).map(|(sum, part)| sum.saturating_add(part));
+}
+
 fn summed(
-    ends: &BTreeMap<TopicPartition, Offset>,
+    ends: &BTreeMap<TopicPartition, Option<Offset>>,
     committed: &BTreeMap<String, Committed>,
 ) -> Value {
-    let mut topics: BTreeMap<&str, Offset> = BTreeMap::new();
+    let mut topics: BTreeMap<&str, Option<Offset>> = BTreeMap::new();
     for (place, end) in ends {
-        *topics.entry(&place.topic).or_default() += end;
+        add(topics.entry(&place.topic).or_insert(Some(0)), *end);
     }
     let lags = committed.iter().map(|(group, committed)| {
-        let mut lags: BTreeMap<&str, Offset> = BTreeMap::new();
+        let mut lags: BTreeMap<&str, Option<Offset>> = BTreeMap::new();
         for (place, offset) in committed {
             if let Some(end) = ends.get(place) {
-                *lags.entry(&place.topic).or_default() += (end - offset).max(0);
+                let lag = end.map(|end| (end - offset).max(0));
+                add(lags.entry(&place.topic).or_insert(Some(0)), lag);
             }
         }
         (group, lags)
@@ -96,10 +104,24 @@ mod tests {
                 .collect()
         };
         let ends = offsets(&[("a", 0, 10), ("a", 1, 5), ("b", 0, 7)]);
+        let ends: BTreeMap<_, _> =
+            ends.into_iter().map(|(place, end)| (place, Some(end))).collect();
         // A committed offset may be newer than the end that was read before it, and its topic may be gone.
         let group = offsets(&[("a", 0, 4), ("a", 1, 5), ("b", 0, 9), ("gone", 0, 1)]);
         let summed = summed(&ends, &BTreeMap::from([("g".to_owned(), group)]));
         let expected = json!({"topics": {"a": 15, "b": 7}, "groups": {"g": {"a": 6, "b": 0}}});
         assert_eq!(summed, expected);
+    }
+
+    #[test]
+    fn a_sum_over_an_offline_partition_is_unknown() {
+        let place = |partition| TopicPartition::new("a", partition);
+        let ends = BTreeMap::from([(place(0), None), (place(1), Some(5))]);
+        let committed = BTreeMap::from([
+            ("both".to_owned(), Committed::from([(place(0), 1), (place(1), 1)])),
+            ("one".to_owned(), Committed::from([(place(1), 1)])),
+        ]);
+        let groups = json!({"both": {"a": null}, "one": {"a": 4}});
+        assert_eq!(summed(&ends, &committed), json!({"topics": {"a": null}, "groups": groups}));
     }
 }

@@ -46,7 +46,7 @@
 //! | `group` | `group` | its members, and its offsets by partition |
 //! | `group-reset` | `group`, [`topic`, `partition`], `to`, \[`at`\], `apply` | `offsets`: the old and the new ones |
 //! | `group-delete` | `group` | |
-//! | `counters` | | `topics`: how many records each has had; `groups`: the lag of each, by topic; their `age` in ms |
+//! | `counters` | | `topics`: the records of each; `groups`: the lag of each, by topic; null if unknown; `age` in ms |
 //! | `acls` | | `acls`, null without an authorizer |
 //! | `acl-create`, `acl-delete` | an ACL | |
 //! | `users` | | `users` with their SCRAM mechanisms |

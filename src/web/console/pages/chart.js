@@ -15,11 +15,13 @@ function ceiling(value) {
 }
 
 /** A chart of `points`, pairs of a time and a value, with the latest value in words. `room` is its width in pixels. */
-export function chart({ title, unit = "", points, second = false, room = 600 }) {
+export function chart({ title, unit = "", points: all, second = false, room = 600 }) {
   const width = Math.max(room, 300);
-  const latest = points.at(-1)?.[1];
-  const caption = latest === undefined ? "waits for its first values" : `${short(latest)}${unit}`;
-  const end = points.at(-1)?.[0] ?? Date.now();
+  const points = all.filter(([, value]) => value !== null);
+  const latest = all.at(-1)?.[1];
+  const missing = latest === null ? "unknown while a partition does not answer" : "waits for its first values";
+  const caption = typeof latest === "number" ? `${short(latest)}${unit}` : missing;
+  const end = all.at(-1)?.[0] ?? Date.now();
   const top = ceiling(Math.max(1, ...points.map(([, value]) => value)));
   const known = (end - (points[0]?.[0] ?? end)) / MINUTE;
   const minutes = SPANS.find((span) => span >= known) ?? SPANS.at(-1);
@@ -36,7 +38,7 @@ export function chart({ title, unit = "", points, second = false, room = 600 }) 
   const drawing = svg("svg", { viewBox: `0 0 ${width} ${HEIGHT}`, class: second ? "chart second" : "chart", role: "img",
     "aria-label": `${title}: ${caption}` }, grid, ago,
   points.length > 1 && [
-    svg("polygon", { class: "area", points: [`${x(points[0][0])},${floor}`, ...line, `${x(end)},${floor}`].join(" ") }),
+    svg("polygon", { class: "area", points: [`${x(points[0][0])},${floor}`, ...line, `${x(points.at(-1)[0])},${floor}`].join(" ") }),
     svg("polyline", { class: "line", points: line.join(" ") }),
   ]);
   return h("section", { class: "panel" }, h("h2", {}, title, " ", h("span", { class: "faint" }, caption)), drawing);

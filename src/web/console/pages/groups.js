@@ -75,6 +75,7 @@ async function remove(group) {
 async function describe(name) {
   const group = await call("group", { group: name });
   const lag = group.offsets.reduce((sum, row) => sum + BigInt(row.lag ?? 0), 0n);
+  const isPartial = group.offsets.some((row) => row.committed !== null && row.end === null);
   const topics = [...new Set(group.offsets.map((row) => row.topic))];
   const clients = new Map(group.members.map((member) => [member.id, member.client]));
   const partitions = (member) => Object.entries(member.partitions).map(([topic, some]) => `${topic}: ${some.join(", ")}`).join("; ");
@@ -96,7 +97,7 @@ async function describe(name) {
   return [
     h("div", { class: "bar" }, h("button", { onclick: () => reset(name, topics) }, "Reset offsets"),
       h("button", { class: "danger", onclick: () => remove(name) }, "Delete")),
-    h("div", { class: "cards" }, card(state(group.state, lag), "state"), card(number(lag), "lag"),
+    h("div", { class: "cards" }, card(state(group.state, lag), "state"), card(number(lag), isPartial ? "lag at least" : "lag"),
       card(number(group.members.length), "members"), card(group.coordinator, "coordinator"), card(group.assignor || "–", "assignor")),
     panel("Offsets", table({ label: `offsets of ${name}`, columns: offsets, rows: group.offsets, empty: "The group has no offsets." })),
     panel("Members", table({ label: `members of ${name}`, columns: members, rows: group.members, empty: "The group has no members." })),

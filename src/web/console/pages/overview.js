@@ -3,8 +3,27 @@
 import { call } from "./api.js";
 import { chart } from "./chart.js";
 import { every, h, later, link, panel } from "./dom.js";
-import { count, number } from "./format.js";
+import { count, duration, number } from "./format.js";
 import * as samples from "./samples.js";
+
+/** A mirror that is further behind is named, as by `vltava cluster status`. */
+const LAGGING_MS = 60_000;
+
+/** The topics of a link that have failed or lag, and the first part of its copier that fails. */
+function mirrorProblems({ name, copier, topics }) {
+  const live = topics.filter((topic) => topic.phase !== "stopped");
+  const found = [];
+  const add = (kind, text) => found.push([kind, link(`Mirror ${name}`, "mirrors"), `: ${text}`]);
+  for (const { topic, phase, partitions } of live) {
+    const failed = partitions.find((one) => one.state === "FAILED");
+    const behind = partitions.reduce((most, one) => Math.max(most, Number(one.lagMs)), 0);
+    if (failed) add("bad", `${topic}-${failed.partition} has failed. ${failed.problem ?? ""}`);
+    else if (behind >= LAGGING_MS && phase !== "paused") add("warn", `${topic} is ${duration(behind)} behind.`);
+  }
+  const failing = live.length > 0 && copier.parts?.find((one) => one.problem);
+  if (failing) add("warn", `its copier fails for ${failing.part}. ${failing.problem}`);
+  return found;
+}
 
 /** What is wrong, as sentences with links. */
 function problems(cluster, topics, troubles) {
@@ -34,14 +53,15 @@ function health(found) {
 }
 
 async function summary() {
-  const [cluster, { topics }, groups, troubles] = await Promise.all([
-    call("cluster"), call("topics"), call("groups").catch(() => null), call("troubles").catch(() => [])]);
+  const [cluster, { topics }, groups, troubles, { mirrors }] = await Promise.all([
+    call("cluster"), call("topics"), call("groups").catch(() => null), call("troubles").catch(() => []),
+    call("mirrors").catch(() => ({ mirrors: [] }))]);
   const visible = topics.filter((topic) => !topic.internal);
   const partitions = topics.reduce((sum, topic) => sum + topic.partitions, 0);
   const card = (value, title) => h("div", { class: "card" }, h("strong", {}, typeof value === "string" ? value : number(value)), h("span", {}, title));
   const [serving, all] = [cluster.brokers.filter((broker) => !broker.fenced).length, cluster.brokers.length];
   return [
-    panel("Health", health(problems(cluster, topics, troubles))),
+    panel("Health", health([...problems(cluster, topics, troubles), ...mirrors.flatMap(mirrorProblems)])),
     h("div", { class: "cards" },
       card(serving < all ? `${serving} of ${all}` : all, "brokers"), card(visible.length, "topics"),
       card(partitions, "partitions"), card(groups?.groups.length, "groups")),

@@ -17,16 +17,18 @@ const watchers = new Set();
 /** The sampling that goes on; another object after each start. */
 let current = null;
 
+/** Null if a part is unknown: the sum of the others would look like a fall. */
 function sum(values) {
-  return Object.values(values).reduce((total, value) => total + Number(value), 0);
+  const all = Object.values(values);
+  return all.includes(null) ? null : all.reduce((total, value) => total + Number(value), 0);
 }
 
 function add(at, { topics, groups }) {
   const lags = Object.entries(groups).map(([group, lags]) => [`lag:${group}`, sum(lags)]);
   const now = new Map([
     ["records", sum(topics)],
-    ["lag", lags.reduce((total, [, lag]) => total + lag, 0)],
-    ...[...lags, ...Object.entries(topics).map(([topic, records]) => [`topic:${topic}`, Number(records)])].slice(0, SERIES_MAX),
+    ["lag", sum(lags.map(([, lag]) => lag))],
+    ...[...lags, ...Object.entries(topics).map(([topic, records]) => [`topic:${topic}`, sum([records])])].slice(0, SERIES_MAX),
   ]);
   for (const [name, value] of now) {
     const values = series.get(name) ?? new Array(times.length).fill(null);
@@ -94,19 +96,28 @@ export function watch(signal, show) {
   show();
 }
 
-/** The values of a counter as they were. */
-export function levels(name) {
+function knownLevels(name) {
   const values = series.get(name) ?? [];
   return values.map((value, at) => [times[at], value]).filter(([, value]) => value !== null);
 }
 
+/** A last point without a value, if the counter is unknown now. */
+function gap(name) {
+  return series.get(name)?.at(-1) === null ? [[times.at(-1), null]] : [];
+}
+
+/** The values of a counter as they were. */
+export function levels(name) {
+  return [...knownLevels(name), ...gap(name)];
+}
+
 /** How much a counter has grown in each second. */
 export function rates(name) {
-  const known = levels(name);
+  const known = knownLevels(name);
   return known.slice(1).map(([at, value], before) => {
     const [earlier, old] = known[before];
     return [at, Math.max(0, ((value - old) * 1000) / Math.max(1, at - earlier))];
-  });
+  }).concat(gap(name));
 }
 
 /** The lag of the latest sample, or undefined. */

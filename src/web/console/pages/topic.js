@@ -33,7 +33,7 @@ async function consumers(name) {
   const rows = Object.entries(groups).filter(([, lags]) => Object.hasOwn(lags, name)).map(([group, lags]) => ({ group, lag: lags[name] }));
   const columns = [
     { title: "Group", value: (row) => row.group, show: (row) => link(row.group, "groups", row.group) },
-    { title: "Lag", value: (row) => row.lag, number: true },
+    { title: "Lag", value: (row) => row.lag, show: (row) => number(row.lag), number: true },
   ];
   return table({ label: `consumers of ${name}`, columns, rows, empty: "No group has committed an offset of this topic." });
 }
