@@ -2,6 +2,8 @@
 
 use serde_json::Value;
 
+use crate::schema::indented;
+
 /// Longer texts are not indented, which could make them a hundred times as long.
 const INDENTED_BYTES_MAX: usize = 256 << 10;
 /// The largest table of a comparison. Beyond it, all lines between the first and the last difference count as changed.
@@ -32,11 +34,8 @@ impl Change {
 /// The text of a schema as the registry describes it. JSON is indented, since the registry keeps it in one line.
 pub fn readable(described: &Value) -> String {
     let text = described["schema"].as_str().unwrap_or_default();
-    let parsed = (text.len() <= INDENTED_BYTES_MAX).then(|| serde_json::from_str::<Value>(text));
-    match parsed {
-        Some(Ok(value)) => format!("{value:#}"),
-        _ => text.trim_end().to_owned(),
-    }
+    let lines = if text.len() <= INDENTED_BYTES_MAX { indented(text) } else { None };
+    lines.unwrap_or_else(|| text.trim_end().to_owned())
 }
 
 /// The lines of two described schemas, with their references, metadata and rules, and the fate of each.

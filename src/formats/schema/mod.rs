@@ -35,6 +35,7 @@ use protobuf::ProtobufSchema;
 pub use record_names::RecordNames;
 pub use spelling::JsonText;
 use spelling::Rounded;
+pub(crate) use spelling::indented;
 
 /// The language of a schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]

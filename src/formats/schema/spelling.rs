@@ -1,4 +1,4 @@
-//! Records as texts of JSON, whose numbers keep their digits. A `Value` rounds all that do not fit into 64 bits.
+//! Texts of JSON whose numbers keep their digits. A `Value` rounds all that do not fit into 64 bits.
 
 use std::collections::HashSet;
 use std::fmt;
@@ -61,6 +61,54 @@ impl Schema {
     }
 }
 
+/// A text of JSON with a line for each value; none for another text.
+pub(crate) fn indented(text: &str) -> Option<String> {
+    let mut out = String::new();
+    indent(&read_payload(text.as_bytes()).ok()?, 0, &mut out);
+    Some(out)
+}
+
+fn indent(json: &Json, depth: usize, out: &mut String) {
+    let begin_line = |mark: char, depth: usize, out: &mut String| {
+        out.extend([mark, '\n']);
+        out.push_str(&"  ".repeat(depth));
+    };
+    let close = match json {
+        Json::Array(items) if !items.is_empty() => {
+            for (at, item) in items.iter().enumerate() {
+                begin_line(if at == 0 { '[' } else { ',' }, depth + 1, out);
+                indent(item, depth + 1, out);
+            }
+            ']'
+        }
+        Json::Object(entries) if !entries.is_empty() => {
+            for (at, (key, value)) in entries.iter().enumerate() {
+                begin_line(if at == 0 { '{' } else { ',' }, depth + 1, out);
+                out.push_str(&Json::text(key).print(Fractions::Spelled));
+                out.push_str(": ");
+                indent(value, depth + 1, out);
+            }
+            '}'
+        }
+        // A registry may store `1.50` as `1.5`. That is no difference from a file.
+        Json::Number(text) if is_short_fraction(text) => {
+            return out.push_str(&json.clone().into_value().to_string());
+        }
+        _ => return out.push_str(&json.print(Fractions::Spelled)),
+    };
+    out.push('\n');
+    out.push_str(&"  ".repeat(depth));
+    out.push(close);
+}
+
+/// Whether a number has a fraction or an exponent, and a double keeps it.
+fn is_short_fraction(text: &str) -> bool {
+    let is_zero = text.bytes().all(|byte| matches!(byte, b'-' | b'0' | b'.'));
+    text.contains(['.', 'e', 'E'])
+        && (is_zero || text.parse::<f64>().is_ok_and(f64::is_normal))
+        && Decimal::parse(text).is_some_and(|number| number.significant_digits() <= KEPT_DIGITS)
+}
+
 fn rounded_in(text: &[u8]) -> Result<Rounded, SchemaError> {
     let mut rounded = Rounded::new();
     let mut runs = text.split(|byte| !matches!(byte, b'0'..=b'9' | b'.'));
@@ -116,5 +164,16 @@ mod tests {
             stored(Format::Avro, decimals, r#"[1.500000000000000000,"1.000000000000000001"]"#);
         assert_eq!(exact.as_deref(), Ok(r#"[1.5,"1.000000000000000001"]"#));
         assert_eq!(stored(Format::Avro, "\"double\"", "0.10000000000000001").as_deref(), Ok("0.1"));
+    }
+
+    #[test]
+    fn an_indented_text_keeps_long_numbers() {
+        let usual = r#"{"a":[1,1.50,0.00,{"b\n":null},[]],"c":{},"d":"e"}"#;
+        let value = serde_json::from_str::<Value>(usual).unwrap();
+        assert_eq!(indented(usual), Some(format!("{value:#}")));
+        for number in ["123456789012345678901234567890", "1.000000000000000001", "1e-400"] {
+            assert_eq!(indented(&format!("[{number}]")), Some(format!("[\n  {number}\n]")));
+        }
+        assert_eq!(indented("message A {}"), None);
     }
 }

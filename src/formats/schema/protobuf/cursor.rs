@@ -11,6 +11,7 @@ const OPTION_DEPTH_MAX: usize = 32;
 
 pub(super) struct Cursor<'a> {
     text: &'a str,
+    line_end: char,
     pub(super) at: usize,
     elements: usize,
     elements_max: usize,
@@ -20,17 +21,24 @@ pub(super) fn is_word_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b'-' | b'+')
 }
 
+/// CR ends lines only in a text without LF between them. In other texts it ends no comment, as for `protoc`.
+fn line_end(text: &str) -> char {
+    let inner = text.trim_end();
+    if !inner.contains('\n') && inner.contains('\r') { '\r' } else { '\n' }
+}
+
 /// An error with its line and column.
 pub(super) fn error_at(text: &str, at: usize, message: &str) -> SchemaError {
     let before = &text.as_bytes()[..at.min(text.len())];
-    let line = before.iter().filter(|byte| **byte == b'\n').count() + 1;
-    let column = before.iter().rev().take_while(|byte| **byte != b'\n').count() + 1;
+    let end = line_end(text);
+    let line = before.iter().filter(|byte| char::from(**byte) == end).count() + 1;
+    let column = before.iter().rev().take_while(|byte| char::from(**byte) != end).count() + 1;
     SchemaError::invalid(format!("line {line}, column {column}: {message}"))
 }
 
 impl<'a> Cursor<'a> {
     pub(super) fn new(text: &'a str, elements_max: usize) -> Self {
-        Self { text, at: 0, elements: 0, elements_max }
+        Self { text, line_end: line_end(text), at: 0, elements: 0, elements_max }
     }
 
     pub(super) fn fail<T>(&self, message: &str) -> Result<T> {
@@ -65,7 +73,9 @@ impl<'a> Cursor<'a> {
         loop {
             match &self.text.as_bytes()[self.at..] {
                 [b' ' | b'\t'..=b'\r', ..] => self.at += 1,
-                [b'/', b'/', ..] => self.at += self.rest().find('\n').unwrap_or(self.rest().len()),
+                [b'/', b'/', ..] => {
+                    self.at += self.rest().find(self.line_end).unwrap_or(self.rest().len());
+                }
                 [b'/', b'*', ..] => match self.rest()[2..].find("*/") {
                     Some(length) => self.at += length + 4,
                     None => return self.fail("the comment does not end"),
@@ -140,20 +150,25 @@ impl<'a> Cursor<'a> {
             Some('t') => '\t',
             Some('v') => '\x0b',
             Some('x' | 'X') => self.code(16, 2)?,
-            Some('u') => self.code(16, 4).unwrap_or('u'),
+            Some('u') => self.digits(16, 4).unwrap_or('u'),
             Some(letter) => letter,
             None => return self.fail("the string does not end"),
         })
     }
 
     fn code(&mut self, radix: u32, digits_max: usize) -> Result<char> {
+        let letter = self.digits(radix, digits_max);
+        letter.map_or_else(|| self.unexpected("the digits of a character"), Ok)
+    }
+
+    /// The same without an error, whose line is counted from the start of the text.
+    fn digits(&mut self, radix: u32, digits_max: usize) -> Option<char> {
         let rest = self.rest();
         let length =
             rest.chars().take(digits_max).take_while(|digit| digit.is_digit(radix)).count();
-        let letter = u32::from_str_radix(&rest[..length], radix).ok().and_then(char::from_u32);
-        let Some(letter) = letter else { return self.unexpected("the digits of a character") };
+        let letter = u32::from_str_radix(&rest[..length], radix).ok().and_then(char::from_u32)?;
         self.at += length;
-        Ok(letter)
+        Some(letter)
     }
 
     /// `name = value`.
