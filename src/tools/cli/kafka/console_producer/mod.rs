@@ -130,6 +130,9 @@ impl Sending {
     async fn send(&mut self, block: &[u8]) -> Result<(), Exception> {
         for text in input::lines(block) {
             self.number += 1;
+            if self.number == 1 && self.encoding.is_some() {
+                schemas::check_start(text)?;
+            }
             let text = match &self.encoding {
                 Some(_) if text.trim_ascii().is_empty() => continue,
                 Some(_) => text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text),

@@ -77,6 +77,19 @@ impl Encoding {
     }
 }
 
+/// Refuses an input whose first line is UTF-16. Its lines are cut in the middle of letters.
+pub(super) fn check_start(line: &[u8]) -> Result<(), Exception> {
+    match line {
+        [0xff, 0xfe, ..]
+        | [0xfe, 0xff, ..]
+        | [1..=255, 0, 1..=255, 0, ..]
+        | [0, 1..=255, 0, 1..=255, ..] => {
+            Err(serialization("The input is UTF-16: save it as UTF-8.".to_owned()))
+        }
+        _ => Ok(()),
+    }
+}
+
 fn whole_number(text: &[u8], size: usize) -> Result<Vec<u8>, Refusal> {
     let number = String::from_utf8_lossy(text).trim().parse::<i64>().ok();
     let number = number.filter(|number| matches!(number >> (size * 8 - 1), 0 | -1));
@@ -198,5 +211,13 @@ mod tests {
         assert_eq!(whole_number(b" 300", 4), Ok(vec![0, 0, 1, 44]));
         assert_eq!(whole_number(b"-1", 8), Ok(vec![0xff; 8]));
         assert!(whole_number(b"32768", 2).is_err() && whole_number(b"one", 8).is_err());
+    }
+
+    #[test]
+    fn an_input_in_utf_16_is_named() {
+        for line in [&b"\xff\xfe{\0"[..], b"\xfe\xff\0{", b"{\0}\0", b"\0{\0}\0"] {
+            assert!(check_start(line).is_err_and(|thrown| thrown.message.contains("UTF-16")));
+        }
+        assert!(check_start(b"{}").is_ok() && check_start(b"\xef\xbb\xbf{}").is_ok());
     }
 }
