@@ -23,23 +23,35 @@ pub(super) struct Bucket {
     unseen: RefCell<BTreeSet<String>>,
 }
 
+/// Whether the refusal of a conditional write is that of an old store. After any other, the file may be there.
+fn knows_no_conditions(why: &str) -> bool {
+    let why = why.to_ascii_lowercase();
+    let is_about_it = ["notimplemented", "if-none-match"].iter().any(|word| why.contains(*word));
+    why.contains("the store answers 501") || (why.contains("the store answers 400") && is_about_it)
+}
+
 impl Bucket {
     pub(super) fn new(store: Store, is_writer: bool) -> Self {
         Self { store, is_writer, has_probed: Cell::new(false), unseen: RefCell::default() }
     }
 
     pub(super) async fn put(&self, name: &str, bytes: Bytes) -> Result<(), Error> {
-        if !self.unseen.borrow_mut().remove(name) {
+        if !self.unseen.borrow().contains(name) {
             return self.store.put(name, bytes).await;
         }
-        match self.store.put_new(name, bytes.clone()).await {
-            // An old store knows no conditions.
-            Err(Error::Refused(_)) => self.store.put(name, bytes).await,
+        let outcome = match self.store.put_new(name, bytes.clone()).await {
+            Err(Error::Refused(why)) if knows_no_conditions(&why) => {
+                self.store.put(name, bytes).await
+            }
             Err(Error::Exists(_)) => {
                 Err(Error::Exists("it is there, and this user may not read it".to_owned()))
             }
             outcome => outcome,
+        };
+        if outcome.is_ok() {
+            self.unseen.borrow_mut().remove(name);
         }
+        outcome
     }
 
     pub(super) async fn get(&self, name: &str) -> Result<Option<Vec<u8>>, Error> {
@@ -111,12 +123,15 @@ mod tests {
         let answer = async move |head: Head, upload: http::Upload| {
             let sent = upload.read(1 << 20, LONG).await.expect("a body");
             let known = files.borrow().get(&head.path).cloned();
+            let is_conditional = head.header("If-None-Match").is_some();
             let (status, body) = match (head.method.as_str(), known) {
                 ("GET", known) if denies(&head, known.is_some()) => {
                     (403, "<Code>AccessDenied</Code>".into())
                 }
                 ("GET", known) => known.map_or((404, Vec::new()), |bytes| (200, bytes)),
-                (_, Some(_)) if head.header("If-None-Match").is_some() => (412, Vec::new()),
+                _ if is_conditional && head.path.ends_with("/old-store") => (501, Vec::new()),
+                _ if is_conditional && head.path.ends_with("/refused") => (403, Vec::new()),
+                (_, Some(_)) if is_conditional => (412, Vec::new()),
                 _ => {
                     files.borrow_mut().insert(head.path, sent);
                     (200, Vec::new())
@@ -165,6 +180,20 @@ mod tests {
             bucket.put("a", "old".into()).await.expect("it is written");
             assert_eq!(bucket.get("a").await, Ok(None));
             assert!(bucket.put("a", "new".into()).await.is_err());
+        })
+        .await;
+    }
+
+    #[tokio::test]
+    async fn only_a_store_without_conditions_gets_a_write_without_one() {
+        with_store(&|_, is_there| !is_there, async |bucket| {
+            assert_eq!(bucket.get("old-store").await, Ok(None));
+            assert_eq!(bucket.put("old-store", "a".into()).await, Ok(()));
+            assert_eq!(bucket.get("refused").await, Ok(None));
+            for _ in 0..2 {
+                assert!(bucket.put("refused", "a".into()).await.is_err());
+            }
+            assert_eq!(bucket.has("refused").await, Ok(false));
         })
         .await;
     }

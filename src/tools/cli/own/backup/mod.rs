@@ -10,6 +10,7 @@ mod place;
 mod progress;
 mod restore;
 mod save;
+mod schemas;
 mod tiered;
 
 use super::command;

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use super::leaders::{find_leader, lost};
 use super::manifest::{Acl, Manifest, Partition, Position, Quota, Topic};
 use super::place::Place;
+use super::schemas;
 use crate::cli::clients::consumer::Chunk;
 use crate::cli::options::Exception;
 use crate::cli::tool::{IncludeList, terse};
@@ -89,7 +90,7 @@ pub(super) async fn restore(
             topics.push(topic);
         }
     }
-    create(cluster, &topics, wanted.replication_factor).await?;
+    create_missing(cluster, &topics, wanted.replication_factor).await?;
     // Before the records, which not everybody may read.
     let protected = if wanted.is_whole { create_acls(cluster, manifest).await } else { Ok(()) };
     let (mut moved, mut unguarded) = (BTreeMap::new(), 0);
@@ -169,6 +170,23 @@ async fn set_guards(
         ClientError::check(response.error_code, response.error_message)?;
     }
     Ok(())
+}
+
+/// As [`create`], but an empty topic of the schemas is used as it is.
+async fn create_missing(
+    cluster: &mut Cluster,
+    topics: &[&Topic],
+    replication_factor: Option<i16>,
+) -> Result<(), Exception> {
+    let mut missing = topics.to_vec();
+    if let Some(at) = topics.iter().position(|topic| schemas::is_theirs(topic))
+        && schemas::is_empty(cluster).await?
+    {
+        // A topic that a client has made by asking for it would lose the schemas by their age.
+        set_guards(cluster, schemas::TOPIC, &[schemas::POLICY]).await?;
+        missing.remove(at);
+    }
+    create(cluster, &missing, replication_factor).await
 }
 
 /// Makes all topics without their [`GUARDS`], or none if one of them exists.
