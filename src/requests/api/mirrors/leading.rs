@@ -209,17 +209,31 @@ fn move_end(log: &mut Log, offset: Offset, now: Millis) -> Result<(), Error> {
 
 /// Sends reports to the controller, once. Their effect comes with the metadata; without it they are made again.
 pub(super) async fn send(context: &Context, reports: Vec<AlterConfigsResource>) {
+    send_for_refusals(context, reports).await;
+}
+
+/// The same. Returns the name of each refused report, with the reason.
+pub(super) async fn send_for_refusals(
+    context: &Context,
+    reports: Vec<AlterConfigsResource>,
+) -> Vec<(String, String)> {
+    let mut refusals = Vec::new();
     for some in reports.chunks(REPORTS_MAX) {
         let request =
             IncrementalAlterConfigsRequest { resources: some.to_vec(), ..Default::default() };
         let sent = tokio::time::timeout(REPORT_MAX, context.controller.send(request)).await;
         let Ok(Ok(response)) = sent else {
-            return tracing::debug!("no controller takes the reports of mirrors");
+            tracing::debug!("no controller takes the reports of mirrors");
+            break;
         };
         let is_refusal = |code: i16| code != 0 && code != ErrorCode::FencedLeaderEpoch.code();
         for one in response.responses.iter().filter(|one| is_refusal(one.error_code)) {
             tracing::info!(of = %one.resource_name, code = one.error_code, why = ?one.error_message,
                 "the controller refuses the report of a mirror");
+            let why =
+                one.error_message.clone().unwrap_or_else(|| format!("error {}", one.error_code));
+            refusals.push((one.resource_name.clone(), why));
         }
     }
+    refusals
 }

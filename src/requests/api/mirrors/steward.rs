@@ -147,7 +147,7 @@ async fn look(
             Err(why) => outcome = Err(why),
         }
     }
-    leading::send(context, std::mem::take(&mut reports)).await;
+    send_steps(context, copier, topics, std::mem::take(&mut reports)).await;
     // The last round comes before the seal, while the stop can still be called off or made at once.
     let mirrored: Vec<_> = level.iter().map(|topic| topic.mirrored()).collect();
     if !level.is_empty() && !copier.before_seal(&mirrored).await {
@@ -162,6 +162,22 @@ async fn look(
     }
     leading::send(context, reports).await;
     outcome
+}
+
+/// Sends the reports about `topics`. The copier's status shows the partitions that the controller refuses to add.
+async fn send_steps(
+    context: &Context,
+    copier: &Copier<'_>,
+    topics: &[Topic],
+    reports: Vec<AlterConfigsResource>,
+) {
+    let (grows, others): (Vec<_>, Vec<_>) =
+        reports.into_iter().partition(|report| entry_of(report, ACTION) == Some("grow"));
+    let mut refusals = BTreeMap::from_iter(leading::send_for_refusals(context, grows).await);
+    let outcomes =
+        topics.iter().map(|topic| (&*topic.image, refusals.remove(&topic.image.id.to_string())));
+    copier.note_growth(outcomes.collect());
+    leading::send(context, others).await;
 }
 
 async fn next_step(

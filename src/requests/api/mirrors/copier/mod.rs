@@ -14,6 +14,7 @@ mod access;
 mod coordinators;
 mod fence;
 mod groups;
+mod growth;
 mod machine;
 pub(super) mod owner;
 mod schemas;
@@ -148,11 +149,35 @@ pub(super) struct Copier<'a> {
     /// Its lock keeps two rounds from writing offsets at once.
     written: Mutex<machine::Written>,
     schemas: Mutex<schemas::Reading>,
+    refused: parking_lot::Mutex<growth::Refused>,
 }
 
 impl<'a> Copier<'a> {
     pub(super) fn new(context: &'a Arc<Context>, link: &'a Link) -> Self {
-        Self { context, link, written: Mutex::default(), schemas: Mutex::default() }
+        let refused = parking_lot::Mutex::default();
+        Self { context, link, written: Mutex::default(), schemas: Mutex::default(), refused }
+    }
+
+    /// Takes the topics that were compared with the source, each with the reason if it cannot get more partitions.
+    pub(super) fn note_growth(&self, outcomes: Vec<(&TopicImage, Option<String>)>) {
+        let (image, mut refused) = (self.context.image(), self.refused.lock());
+        for (topic, why) in outcomes {
+            refused.note(topic.id, topic.partitions.len(), why);
+        }
+        refused.retain(|id| mirrors::mirror_of(&image, id).is_some());
+    }
+
+    /// Makes the partitions that are not mirrored a problem of the round's part.
+    fn name_missing_partitions(&self, round: &mut Round<'_>, topics: &[Mirrored]) {
+        let refused = self.refused.lock();
+        for (topic, _) in topics {
+            if let Some(why) = refused.reason(topic.id, topic.partitions.len()) {
+                round.fail(
+                    &topic.name,
+                    format!("The source has more partitions, which cannot be added here: {why}"),
+                );
+            }
+        }
     }
 
     /// Makes a round at each interval, for ever.
@@ -283,7 +308,10 @@ impl<'a> Copier<'a> {
         match part {
             Part::Groups => groups::copy(round, topics, &mut *self.written.lock().await).await,
             Part::Schemas => schemas::copy(round, &mut *self.schemas.lock().await).await,
-            Part::Settings => topics::copy_settings(round, topics).await,
+            Part::Settings => {
+                self.name_missing_partitions(round, topics);
+                topics::copy_settings(round, topics).await
+            }
             Part::Acls => access::copy_acls(round).await,
             Part::Quotas => access::copy_quotas(round).await,
             Part::Topics => topics::start_new(round).await,

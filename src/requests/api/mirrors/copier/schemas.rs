@@ -1,6 +1,9 @@
 //! Reads the topic of the source's schema registry, and has this cluster's registry store the versions that it lacks.
 
 use std::ops::ControlFlow;
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use super::{Ended, Round, at_source, owner};
 use crate::api::schemas::Registry;
@@ -16,6 +19,8 @@ use crate::wire::messages::fetch::FetchRequest;
 /// The most memory for the source's schemas, and for one unpacked batch of them.
 const STATE_BYTES_MAX: usize = 256 << 20;
 const BATCH_BYTES_MAX: usize = 64 << 20;
+/// The time until a topic that was too large is read anew. Compaction and deletions may have made it smaller.
+const PAUSE: Duration = Duration::from_secs(600);
 /// The last version of Fetch that names topics.
 const FETCH_VERSION_MAX: i16 = 12;
 
@@ -28,9 +33,22 @@ pub(super) struct Reading {
     unreadable: u64,
     /// The size of all keys so far. A state keeps some that it does not weigh.
     key_bytes: usize,
+    paused_until: Option<Instant>,
 }
 
 impl Reading {
+    /// Fails if too much has been read, and for a while after that. Then the reading begins anew.
+    fn check_size(&mut self, now: Instant) -> Result<(), ClientError> {
+        if self.state.bytes().max(self.key_bytes) > STATE_BYTES_MAX {
+            *self = Self { topic: self.topic, paused_until: Some(now + PAUSE), ..Self::default() };
+        }
+        if self.paused_until.is_some_and(|end| now < end) {
+            let why = format!("The schemas take more than {STATE_BYTES_MAX} bytes.");
+            return Err(ClientError::Protocol(why));
+        }
+        Ok(())
+    }
+
     async fn catch_up(&mut self, source: &mut Cluster, name: &str) -> Result<(), ClientError> {
         let metadata = source.metadata(Some(&[name.to_owned()]), false).await?;
         for topic in &metadata.topics {
@@ -44,10 +62,7 @@ impl Reading {
         let leader = source.node(leader).await?;
         let version = leader.version_up_to::<FetchRequest>(FETCH_VERSION_MAX)?;
         loop {
-            if self.state.bytes().max(self.key_bytes) > STATE_BYTES_MAX {
-                let why = format!("The schemas take more than {STATE_BYTES_MAX} bytes.");
-                return Err(ClientError::Protocol(why));
-            }
+            self.check_size(Instant::now())?;
             let response = leader.send(&requests::fetch(name, 0, self.next), version).await?;
             ClientError::check(response.error_code, None)?;
             let mut partitions = response.responses.into_iter().flat_map(|topic| topic.partitions);
@@ -104,4 +119,20 @@ pub(super) async fn copy(round: &mut Round<'_>, reading: &mut Reading) -> Ended 
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_topic_that_was_too_large_is_read_anew() {
+        let now = Instant::now();
+        let mut reading = Reading { next: 7, key_bytes: STATE_BYTES_MAX, ..Reading::default() };
+        assert!(reading.check_size(now).is_ok());
+        reading.key_bytes += 1;
+        assert!(reading.check_size(now).is_err() && reading.check_size(now + PAUSE / 2).is_err());
+        assert!(reading.check_size(now + PAUSE).is_ok());
+        assert_eq!((reading.next, reading.key_bytes), (0, 0));
+    }
 }
