@@ -216,12 +216,12 @@ fn indexes_count_messages_only() {
 
 #[test]
 fn a_comment_ends_at_a_cr_only_in_a_text_without_lf() {
-    let expected = parse("syntax = \"proto3\"; message A {} message B {}").canonical();
+    let expected = parse("syntax = \"proto3\"; message A {} message B {}");
     for text in [
         "syntax = \"proto3\";\rmessage A {} // one\rmessage B {}\r",
         "syntax = \"proto3\";\rmessage A {} // one\rmessage B {}\n",
         "syntax = \"proto3\";\nmessage A {} // one\rtwo\nmessage B {}\n",
     ] {
-        assert_eq!(parse(text).canonical(), expected, "{text:?}");
+        assert_eq!(parse(text).canonical(), expected.canonical(), "{text:?}");
     }
 }
