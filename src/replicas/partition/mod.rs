@@ -53,8 +53,6 @@ pub mod table;
 mod actor;
 pub mod append;
 mod collecting;
-#[cfg(test)]
-mod collecting_tests;
 
 // The replica among the others of its partition.
 pub mod damage;

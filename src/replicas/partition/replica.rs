@@ -161,7 +161,7 @@ impl Replica {
         self.last_leader.lock().1
     }
 
-    pub(super) fn set_settings(&self, settings: ReplicaSettings) {
+    pub(crate) fn set_settings(&self, settings: ReplicaSettings) {
         self.settings.store(Arc::new(settings));
     }
 

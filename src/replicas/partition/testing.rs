@@ -25,7 +25,7 @@ use crate::metrics::Metrics;
 use crate::supervision::{Intensity, Port, Supervisor};
 use crate::types::{LeaderEpoch, NodeId, PartitionId, TopicIdPartition, TopicPartition, Uuid};
 
-pub(super) fn config() -> Config {
+pub(crate) fn config() -> Config {
     Config::combined([("log.dirs", "/one,/two"), ("log.segment.bytes", "1048576")])
 }
 

@@ -25,6 +25,9 @@ pub mod readers;
 mod records;
 mod search;
 
+#[cfg(test)]
+mod diskless_tests;
+
 use std::ops::Range;
 use std::sync::Arc;
 
