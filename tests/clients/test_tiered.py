@@ -259,7 +259,10 @@ def test_a_replica_moves_to_another_log_directory(nodes: Cluster, store: S3Serve
     ],
 )
 def test_copies_wait_for_their_lag(nodes: Cluster, store: S3Server, lags: dict[str, int], copied: int) -> None:
-    topic = nodes.create([1], settings=TIERED | {"local.retention.bytes": -2} | lags).produce(0, 10)
+    # The records are old, so a local time would end segments while they are written.
+    settings = TIERED | {"local.retention.bytes": -2} | lags | {"local.retention.ms": -2}
+    topic = nodes.create([1], settings=settings).produce(0, 10)
+    topic.alter(lags)
     # The leader has had its rounds when it has copied a later topic.
     nodes.create([1]).fill(4)
     until_copies(store, topic, list(range(0, 2 * copied, 2)))
