@@ -13,7 +13,7 @@ pub use points::{Held, hold, pass, plant};
 
 /// Every mistake that can be planted. Those that begin with `mirror-` need a run with two clusters.
 #[cfg(any(debug_assertions, feature = "faults"))]
-pub const PLANTED: [&str; 25] = [
+pub const PLANTED: [&str; 34] = [
     "acknowledged-before-replicated",
     "no-deduplication-after-election",
     "high-watermark-ahead",
@@ -34,11 +34,20 @@ pub const PLANTED: [&str; 25] = [
     "copy-expired-early",
     "reference-without-object",
     "needed-object-swept",
+    "backup-skips-empty-answer",
+    "healer-counts-racks",
+    "upload-without-receipt",
+    "unknown-run-swept",
     "mirror-keeps-tail",
     "mirror-remembers-producers",
     "mirror-leaves-transactions",
     "mirror-ends-not-compared",
     "mirror-takes-writes",
+    "mirror-follows-losses",
+    "mirror-default-is-unset",
+    "mirror-adopts-start",
+    "mirror-trusts-epochs",
+    "mirror-outlasts-tombstones",
 ];
 
 /// No mistake can be planted in a released binary.
