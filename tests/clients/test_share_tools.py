@@ -4,7 +4,6 @@ import json
 import re
 import subprocess
 
-import pytest
 from node import Node, binary
 
 TOPIC = "shared"
@@ -18,46 +17,38 @@ def run(node: Node, tool: str, *arguments: str, stdin: str = "") -> str:
     return re.sub(" +", " ", done.stdout)
 
 
-@pytest.fixture
-def sharing_node(own_node: Node) -> Node:
-    """A node that offers share groups to clients."""
-    if "ShareFetch(78): UNSUPPORTED" in run(own_node, "broker-api-versions"):
-        pytest.skip("the node offers no share groups")
-    return own_node
-
-
 def consume(node: Node, group: str, *arguments: str) -> list[str]:
     shown = [f"--formatter-property=print.{part}=true" for part in ("offset", "delivery")]
     common = ("--topic", TOPIC, "--group", group, "--timeout-ms", "30000", *shown)
     return run(node, "console-share-consumer", *common, *arguments).splitlines()
 
 
-def test_records_are_shared_released_and_rejected(sharing_node: Node) -> None:
-    run(sharing_node, "topics", "--create", "--topic", TOPIC, "--partitions", "1")
-    run(sharing_node, "console-producer", "--topic", TOPIC, stdin="".join(f"v{n}\n" for n in range(5)))
+def test_records_are_shared_released_and_rejected(own_node: Node) -> None:
+    run(own_node, "topics", "--create", "--topic", TOPIC, "--partitions", "1")
+    run(own_node, "console-producer", "--topic", TOPIC, stdin="".join(f"v{n}\n" for n in range(5)))
     reset = ("--reset-offsets", "--group", "g", "--topic", TOPIC, "--to-earliest", "--execute")
-    assert f"g {TOPIC} 0 0\n" in run(sharing_node, "share-groups", *reset)
+    assert f"g {TOPIC} 0 0\n" in run(own_node, "share-groups", *reset)
 
-    assert consume(sharing_node, "g", "--max-messages", "2", "--release") == [
+    assert consume(own_node, "g", "--max-messages", "2", "--release") == [
         "Offset:0\tDelivery:1\tv0",
         "Offset:1\tDelivery:1\tv1",
     ]
-    again = consume(sharing_node, "g", "--max-messages", "2")
+    again = consume(own_node, "g", "--max-messages", "2")
     assert again == ["Offset:0\tDelivery:2\tv0", "Offset:1\tDelivery:2\tv1"]
-    assert [line[-2:] for line in consume(sharing_node, "g", "--max-messages", "1", "--reject")] == ["v2"]
+    assert [line[-2:] for line in consume(own_node, "g", "--max-messages", "1", "--reject")] == ["v2"]
 
-    described = run(sharing_node, "share-groups", "--describe", "--group", "g")
+    described = run(own_node, "share-groups", "--describe", "--group", "g")
     assert f"g {TOPIC} 0 3 2\n" in described
-    assert "'g'" in run(sharing_node, "share-groups", "--delete", "--group", "g")
-    assert run(sharing_node, "share-groups", "--list") == ""
+    assert "'g'" in run(own_node, "share-groups", "--delete", "--group", "g")
+    assert run(own_node, "share-groups", "--list") == ""
 
 
-def test_every_record_is_acknowledged_as_the_pattern_says(sharing_node: Node) -> None:
-    run(sharing_node, "topics", "--create", "--topic", TOPIC, "--partitions", "1")
-    run(sharing_node, "console-producer", "--topic", TOPIC, stdin="a\nb\nc\nd\n")
+def test_every_record_is_acknowledged_as_the_pattern_says(own_node: Node) -> None:
+    run(own_node, "topics", "--create", "--topic", TOPIC, "--partitions", "1")
+    run(own_node, "console-producer", "--topic", TOPIC, stdin="a\nb\nc\nd\n")
     options = ("--topic", TOPIC, "--group-id", "v", "--max-messages", "5", "--offset-reset-strategy", "earliest")
     pattern = ("--acknowledgement-mode", "sync", "--ack-pattern", "accept,renew")
-    told = run(sharing_node, "verifiable-share-consumer", *options, *pattern)
+    told = run(own_node, "verifiable-share-consumer", *options, *pattern)
     events = [json.loads(line) for line in told.splitlines()]
     acknowledged = [event for event in events if event["name"] == "offsets_acknowledged"]
     assert acknowledged[0]["ackTypeCounts"] == {"ACCEPT": 2, "RENEW": 2}

@@ -1,4 +1,4 @@
-//! Drills: a node with a slow disk. `strace` holds up its writes and syncs; where it may not, there is nothing to see.
+//! Drills: a node with a slow disk. `strace` holds up its writes and syncs; where it may not, CI fails.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
@@ -45,7 +45,9 @@ fn a_slow_disk_stops_neither_records_nor_metadata() {
     // It leads the metadata quorum and some of the partitions.
     let active = cluster.active_controller();
     let Some(slow) = SlowDisk::begin(cluster.process_id(active), 100_000) else {
-        eprintln!("there is no strace, or it may not watch processes: nothing was tested");
+        let why = "there is no strace, or it may not watch processes";
+        assert!(std::env::var("CI").as_deref() != Ok("true"), "{why}");
+        eprintln!("{why}: nothing was tested");
         return;
     };
     let load = cluster.load("t");
