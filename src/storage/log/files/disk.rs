@@ -4,7 +4,7 @@
 
 use std::fs;
 use std::io::{self, IoSlice};
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
@@ -186,6 +186,15 @@ impl Files for Disk {
 
     fn is_disk(&self) -> bool {
         true
+    }
+
+    fn make_private(&self, dir: &Path) -> io::Result<()> {
+        let mode = fs::metadata(dir)?.mode() & 0o7777;
+        let closed = if mode & 0o020 == 0 { 0o077 } else { 0o007 };
+        if mode & closed == 0 {
+            return Ok(());
+        }
+        fs::set_permissions(dir, fs::Permissions::from_mode(mode & !closed))
     }
 
     fn lock(&self, path: &Path) -> io::Result<Option<Arc<dyn File>>> {

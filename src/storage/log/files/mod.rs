@@ -124,6 +124,11 @@ pub trait Files: Send + Sync + fmt::Debug {
     /// The file system with the directory `dir`; none if its size is unknown.
     fn volume(&self, dir: &Path) -> Option<Volume>;
 
+    /// Closes a directory to other users. A group that may write keeps its rights: containers share their files so.
+    fn make_private(&self, _dir: &Path) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Whether these are the system's files, which other programs see too.
     fn is_disk(&self) -> bool {
         false

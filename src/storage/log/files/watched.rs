@@ -211,6 +211,10 @@ impl Files for WatchedFiles {
         self.files.volume(dir)
     }
 
+    fn make_private(&self, dir: &Path) -> io::Result<()> {
+        self.files.make_private(dir)
+    }
+
     fn is_disk(&self) -> bool {
         self.files.is_disk()
     }

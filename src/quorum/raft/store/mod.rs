@@ -98,7 +98,15 @@ impl Store {
         let dir = log_dir.join(names::partition(&partition));
         if files.list(&dir).is_err() {
             files.create_dir(&dir).map_err(Error::io(dir.display()))?;
-            files.fsync_dir(log_dir).map_err(Error::io(log_dir.display()))?;
+        }
+        // An earlier process may have died between a rename and its sync. No vote or snapshot is read before its name
+        // is durable.
+        for synced in [log_dir, &dir] {
+            files.fsync_dir(synced).map_err(Error::io(synced.display()))?;
+        }
+        // The log has the secrets of cluster mirrors, and the credentials of users.
+        if let Err(error) = files.make_private(&dir) {
+            tracing::warn!(path = %dir.display(), %error, "other users of this machine may be able to read the metadata");
         }
         name_topic(&*files, &dir)?;
         let snapshots = snapshot::list(&*files, &dir)?;
@@ -494,106 +502,4 @@ pub fn replay(loader: &mut Loader, batch: &CommittedBatch) -> Result<(), Error> 
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::log::files::memory::MemoryFiles;
-    use crate::wire::records::BatchBuilder;
-
-    /// An empty log that has begun anew behind the last of these snapshots.
-    fn behind(ids: &[SnapshotId]) -> (Store, Opened) {
-        let (files, dir) = (MemoryFiles::new(), Path::new("/data/__cluster_metadata-0"));
-        files.create_dir(dir).unwrap();
-        let bytes = snapshot::encode(&Image::default(), &snapshot::Contents::default(), 0).unwrap();
-        ids.iter().for_each(|id| snapshot::write(&files, dir, *id, &bytes).unwrap());
-        let start = ids.last().map_or(0, |id| id.offset);
-        files.create(&dir.join(names::file(start, names::LOG))).unwrap();
-        let epochs = files.create(&dir.join(names::LEADER_EPOCHS)).unwrap();
-        epochs.write_at(b"0\n1\n4 40\n", 0).unwrap();
-        let (segment_bytes, segment_ms, retention_bytes, retention_ms) = (1 << 30, 1_000, -1, -1);
-        let settings = StoreSettings { segment_bytes, segment_ms, retention_bytes, retention_ms };
-        let log_dir = Path::new("/data");
-        Store::open(Arc::new(files), log_dir, Arc::default(), settings, 0).unwrap()
-    }
-
-    #[test]
-    fn an_empty_log_is_of_the_epoch_of_its_snapshot() {
-        let id = SnapshotId { offset: 100, epoch: 7 };
-        assert_eq!(behind(&[id]).1.shape.end(), position(id));
-    }
-
-    #[test]
-    fn the_log_does_not_go_on_from_snapshots_before_it() {
-        let ids = [(40, 3), (60, 4), (100, 7)].map(|(offset, epoch)| SnapshotId { offset, epoch });
-        let (mut store, _) = behind(&ids);
-        assert_eq!(store.clean(0).unwrap(), Some((100, position(ids[2]))));
-        assert_eq!(store.snapshots(), &ids[2..]);
-    }
-
-    #[test]
-    fn snapshots_that_were_fetched_in_part_do_not_pile_up() {
-        let (store, _) = behind(&[]);
-        for offset in 1..4 {
-            store.begin_snapshot(SnapshotId { offset, epoch: 7 }).unwrap();
-        }
-        let entries = store.files.list(store.dir()).unwrap();
-        assert_eq!(entries.iter().filter(|entry| entry.name.ends_with(".part")).count(), 1);
-    }
-
-    #[test]
-    fn a_log_that_loses_its_only_snapshot_begins_anew() {
-        let (mut store, _) = behind(&[SnapshotId { offset: 100, epoch: 7 }]);
-        let mut batch = BatchBuilder::new().base_offset(100).partition_leader_epoch(7);
-        batch.append(0, None, Some(&[0; 50]));
-        store.append(&batch.build(), 0).unwrap();
-        assert!(store.truncate(99, 0).unwrap());
-        let (files, log_dir) = (store.files.clone(), Path::new("/data"));
-        let reopened = Store::open(files, log_dir, Arc::default(), store.settings, 0);
-        assert_eq!(reopened.unwrap().1.shape.end(), OffsetAndEpoch::default());
-    }
-
-    #[test]
-    fn records_whose_sync_has_failed_in_an_earlier_process_reach_the_disk() {
-        let (mut files, log_dir) = (MemoryFiles::new(), Path::new("/data"));
-        files.create_dir(log_dir).unwrap();
-        files.fsync_dir(Path::new("/")).unwrap();
-        let settings = behind(&[]).0.settings;
-        let open = |files: MemoryFiles| {
-            Store::open(Arc::new(files), log_dir, Arc::default(), settings.clone(), 0).unwrap().0
-        };
-        for (offset, has_room) in [(0, false), (1, true)] {
-            let mut store = open(files.clone());
-            store.append(&batch::encode(offset, 1, 0, &[Bytes::from_static(b"a")]), 0).unwrap();
-            files.fill_at_sync_under((!has_room).then_some(log_dir));
-            assert_eq!(store.flush(0).is_ok(), has_room);
-            files = files.after_kill();
-        }
-        assert_eq!(open(files.after_power_loss(0)).log().log_end_offset(), 2);
-    }
-
-    #[test]
-    fn no_record_is_deleted_that_no_snapshot_has() {
-        let (files, log_dir) = (Arc::new(MemoryFiles::new()), Path::new("/data"));
-        // Everything is too much and too old.
-        let (segment_bytes, segment_ms, retention_bytes, retention_ms) = (100, 1_000, 1, 1);
-        let settings = StoreSettings { segment_bytes, segment_ms, retention_bytes, retention_ms };
-        let opened = Store::open(files.clone(), log_dir, Arc::default(), settings, 0);
-        let mut store = opened.unwrap().0;
-        for offset in 0..10 {
-            let mut batch = BatchBuilder::new().base_offset(offset).partition_leader_epoch(4);
-            batch.append(0, None, Some(&[0; 50]));
-            store.append(&batch.build(), 0).unwrap();
-        }
-        store.set_high_watermark(10);
-        let much_later = 1 << 40;
-        assert_eq!(store.clean(much_later).unwrap(), None);
-        assert_eq!(store.log().log_start_offset(), 0);
-        let bytes = snapshot::encode(&Image::default(), &snapshot::Contents::default(), 0).unwrap();
-        for offset in [3, 7] {
-            let id = SnapshotId { offset, epoch: 4 };
-            snapshot::write(&*files, store.dir(), id, &bytes).unwrap();
-            store.add_snapshot(id);
-        }
-        store.clean(much_later).unwrap();
-        assert_eq!(store.log().log_start_offset(), 7, "where the latest snapshot ends");
-    }
-}
+mod tests;
