@@ -136,7 +136,6 @@ fn sync_if_due(log: &mut Log, now: Millis) -> Result<(), Error> {
 /// A leader that has copied a compacted log, or recovered one, takes the start of each epoch from the first batch that
 /// compaction has left. That is too late, and so the epoch before seems to include records that it never had.
 /// Compaction removes only committed records. So this concerns only a follower that lacks some, and cannot be elected.
-/// The exception is a log that ends inside of its leader's final gap, behind the first offset of that gap.
 /// A topic that is compacted no longer shows its past by the offsets that the leader's records skip.
 fn has_unproven_tail(
     log: &Log,
@@ -495,8 +494,8 @@ mod tests {
         leading.skip_to(50, 0).unwrap();
         leading.set_high_watermark(50);
         assert_eq!(leading.view().behind_gap(2), 50);
-        let told = [0, 2, 50].map(|end| leading.view().high_watermark_for_follower(end));
-        assert_eq!(told, [50, 2, 50]);
+        let told = [0, 2, 30, 50].map(|end| leading.view().high_watermark_for_follower(end));
+        assert_eq!(told, [50, 2, 30, 50]);
         log.update_config(Arc::new(LogSettings { compact: true, ..LogSettings::default() }));
         log.append_as_follower(&pair(0), 4, 0).unwrap();
         let (after, leader) = (position(&log), LeaderOffsets { start: 0, high_watermark: told[1] });

@@ -215,12 +215,12 @@ impl PartitionView {
         if offset < end && offset >= first.load(Ordering::SeqCst) { end } else { offset }
     }
 
-    /// The high watermark that a follower is told whose log ends at `end`. One that has the last record before a final
+    /// The high watermark that a follower is told whose log ends at `end`. One that ends anywhere in a final
     /// gap counts as in sync. It must not learn of a higher one: it would think that it cannot be elected, and cut the
     /// records that it does not know to be committed.
     pub fn high_watermark_for_follower(&self, end: Offset) -> Offset {
         let committed = self.high_watermark();
-        if end == self.final_gap.0.load(Ordering::SeqCst) { committed.min(end) } else { committed }
+        if self.behind_gap(end) > end { committed.min(end) } else { committed }
     }
 
     pub(in crate::log) fn set_final_gap(&self, gap: Range<Offset>) {
