@@ -149,17 +149,18 @@ impl LogConfig {
         Ok(config)
     }
 
-    /// Like [`new`](Self::new), but ignores invalid overrides, as a broker must do with stored ones.
+    /// Like [`new`](Self::new), but ignores invalid overrides, as a broker must do with stored ones. If one of them
+    /// decides which records stay, all do: the default might delete what the topic was meant to keep.
     pub fn lenient(broker: &Config, overrides: &BTreeMap<String, String>) -> Self {
-        let usable = |(name, text): &(&String, &String)| {
-            keys::find(TOPIC, name).is_some_and(|key| value::parse(key, text).is_ok())
+        let usable = |(name, text): (&String, &String)| {
+            let text = match value::parse(keys::find(TOPIC, name)?, text) {
+                Ok(_) => text.clone(),
+                Err(_) => keeping_all(name)?,
+            };
+            Some((name.clone(), text))
         };
         let is_emptied = overrides.get("encryption.key").is_some_and(|name| name.trim().is_empty());
-        let overrides = overrides
-            .iter()
-            .filter(usable)
-            .map(|(name, text)| (name.clone(), text.clone()))
-            .collect();
+        let overrides = overrides.iter().filter_map(usable).collect();
         let config = Self::from_values(&resolve(broker, &overrides)).unwrap_or_default();
         Self { encryption_off: config.encryption_off || is_emptied, ..config }
     }
@@ -238,6 +239,16 @@ impl Default for LogConfig {
             _ => None,
         });
         Self::from_values(&values.collect()).expect("every default of the table is of its own type")
+    }
+}
+
+/// The value of the setting `name` with which it deletes no record; none if it never does.
+fn keeping_all(name: &str) -> Option<String> {
+    match name {
+        "cleanup.policy" => Some(String::new()),
+        "retention.ms" | "retention.bytes" => Some("-1".to_owned()),
+        "delete.retention.ms" | "min.compaction.lag.ms" => Some(i64::MAX.to_string()),
+        _ => None,
     }
 }
 
@@ -471,11 +482,18 @@ mod tests {
         ] {
             assert_eq!(topic(&[], overrides), Err(says.to_string()));
         }
-        let overrides = [("no.such", "1"), ("retention.ms", "x"), ("segment.ms", "5")];
+    }
+
+    #[test]
+    fn a_stored_setting_that_is_invalid_deletes_nothing() {
+        let overrides =
+            [("no.such", "1"), ("retention.ms", "x"), ("cleanup.policy", "x"), ("segment.ms", "5")];
         let overrides = overrides
             .iter()
             .map(|(name, text)| ((*name).to_string(), (*text).to_string()))
             .collect();
-        assert_eq!(LogConfig::lenient(&broker(&[]), &overrides).segment_ms, 5);
+        let config = LogConfig::lenient(&broker(&[]), &overrides);
+        assert_eq!((config.segment_ms, config.retention_ms), (5, -1));
+        assert!(!config.delete && !config.compact);
     }
 }
