@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 
 use super::checkpointed_offsets::CheckpointedOffsets;
 use super::directory_ids;
+use super::failed_sync;
 use super::files::watched::Failures;
 use super::files::{File, Files};
 use super::meta_properties::MetaProperties;
@@ -31,6 +32,8 @@ pub struct LogDir {
     /// The ids of the node's directories when all of them last worked.
     pub(super) earlier_ids: BTreeSet<Uuid>,
     pub(super) clean_shutdown: bool,
+    /// Whether a sync has failed in an earlier process, since the last clean stop.
+    pub(super) had_failed_sync: bool,
     /// From the marker of the clean stop. The registration includes it, and tells the controller that no records were
     /// lost (KIP-966).
     previous_broker_epoch: Option<i64>,
@@ -109,6 +112,7 @@ pub(super) fn open(
         properties,
         earlier_ids: directory_ids::read(files, path).map_err(Error::io(path.display()))?,
         clean_shutdown: clean.is_some(),
+        had_failed_sync: clean.is_none() && failed_sync::is_noted(files, path),
         previous_broker_epoch: clean.as_deref().and_then(broker_epoch),
         at,
         failures: failures.clone(),
@@ -125,6 +129,7 @@ pub(super) fn offline(path: &Path, (at, failures): (usize, &Arc<Failures>)) -> L
         properties: None,
         earlier_ids: BTreeSet::new(),
         clean_shutdown: false,
+        had_failed_sync: false,
         previous_broker_epoch: None,
         at,
         failures: failures.clone(),

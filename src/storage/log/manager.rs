@@ -31,6 +31,7 @@ use super::cache::{Cache, Limits};
 use super::checkpoint;
 use super::checkpointed_offsets::FILES;
 use super::directory_ids;
+use super::failed_sync;
 use super::files::watched::{Failures, WatchedFiles};
 use super::files::{Durability, Files, remove_if_there, replace};
 use super::log_dir::{self, CLEAN_SHUTDOWN, LogDir};
@@ -116,7 +117,8 @@ impl LogManager {
     pub fn begin(&self) {
         self.store_directory_ids();
         for dir in self.dirs.iter().filter(|dir| dir.clean_shutdown && !dir.is_offline()) {
-            let removed = remove_if_there(&*self.files, &dir.path.join(CLEAN_SHUTDOWN));
+            let removed = failed_sync::clear(&*self.files, &dir.path)
+                .and_then(|()| remove_if_there(&*self.files, &dir.path.join(CLEAN_SHUTDOWN)));
             if let Err(error) = removed.and_then(|()| self.files.fsync_dir(&dir.path)) {
                 dir.set_offline(&error);
             }
@@ -168,7 +170,8 @@ impl LogManager {
         &self.master_keys
     }
 
-    /// The directories in all log directories that are not offline. Opens no file.
+    /// The directories in all log directories that are not offline. Opens no file. Leaves out the logs that this process
+    /// is creating: they have the names of deleted ones until they are complete.
     pub fn discover(&self) -> Result<Vec<Discovered>, Error> {
         let mut found = Vec::new();
         for (log_dir, dir) in self.dirs.iter().enumerate().filter(|(_, dir)| !dir.is_offline()) {
@@ -182,7 +185,9 @@ impl LogManager {
             };
             for entry in entries.into_iter().filter(|entry| entry.is_dir) {
                 let kind = names::directory(&entry.name);
-                if kind != Directory::Other {
+                let is_being_made = matches!(&kind, Directory::Deleted(at)
+                    if entry.name == names::deleted(at, self.life));
+                if kind != Directory::Other && !is_being_made {
                     found.push(Discovered { log_dir, path: dir.path.join(entry.name), kind });
                 }
             }
@@ -234,7 +239,7 @@ impl LogManager {
         drop(checkpointed);
         let options = OpenOptions {
             clean_shutdown: dir.clean_shutdown && !known.used,
-            reopened: known.used,
+            reopened: known.used || dir.had_failed_sync,
             recovery_point: known.recovery_point,
             log_start_offset: known.log_start_offset,
             high_watermark: known.high_watermark,

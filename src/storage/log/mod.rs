@@ -20,8 +20,8 @@
 //! ```
 //!
 //! The log directory above has four checkpoint files for all partitions ([`checkpoint`]), the lock, `meta.properties`,
-//! `.reserve` ([`room`]), `.directory-ids` on a node with several, and after an orderly stop `.kafka_cleanshutdown`
-//! ([`manager`]).
+//! `.reserve` ([`room`]), `.directory-ids` on a node with several, `.sync-failed` after a failed sync, and after an
+//! orderly stop `.kafka_cleanshutdown` ([`manager`]).
 //!
 //! # In which order to read
 //!
@@ -91,6 +91,9 @@ pub mod partition_metadata;
 
 // `meta.properties`: the cluster, the node and the id of a log directory.
 pub mod meta_properties;
+
+// `.sync-failed`: a note for the next process.
+mod failed_sync;
 
 // `.directory-ids`: the ids of all directories of the node.
 mod directory_ids;

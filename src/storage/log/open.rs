@@ -22,7 +22,7 @@ use crate::types::{LeaderEpoch, Millis, Offset, TopicId, TopicPartition, Uuid};
 pub struct OpenOptions {
     /// Whether the log was closed in order. Then nothing is checked.
     pub clean_shutdown: bool,
-    /// Whether this process had the log open before. Then a sync may have failed.
+    /// Whether a sync may have failed: this process had the log open before, or an earlier one has left a note.
     pub reopened: bool,
     /// All records below this are synced.
     pub recovery_point: Offset,

@@ -13,9 +13,9 @@
 //! (`LogLoader`, `LogSegment.recover`), but checks the first segment from its beginning, where this code starts at the
 //! last sound index entry below the recovery point.
 //!
-//! If the same process had the log open before, a sync may have failed, and the page cache may have records that the
-//! disk does not have. So the checked part is written again, and the next sync covers it. A new process does not know
-//! about failed syncs, and trusts the page cache, as Kafka does.
+//! After a failed sync the page cache may have records that the disk does not have. So the checked part is written
+//! again, and the next sync covers it, if this process had the log open before, or an earlier one has noted a failure
+//! (`failed_sync`). A process may die before its note, so a log that promises syncs is always written again.
 //!
 //! Read in the order of [`load`]: directory (`tidy`), epochs, missing indexes, the part above the recovery point,
 //! producers.
@@ -410,7 +410,7 @@ impl Loading<'_> {
             let checked = self.check(&segment, position, offset, producers, epochs, true)?;
             segment.suspect_aborted()?;
             segment.replace_aborted(offset, &checked.aborted)?;
-            if self.options.reopened
+            if (self.options.reopened || self.settings.syncs_records())
                 && let Err(error) = rewrite(&segment, position)
             {
                 if !error.is_shortage() {

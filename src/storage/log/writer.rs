@@ -26,7 +26,7 @@ use super::settings::LogSettings;
 use super::view::{End, LogOffsets, PartitionView};
 use super::write_buffer::WriteBuffer;
 use crate::error::{ApiError, Error, ErrorCode};
-use crate::types::{LeaderEpoch, Millis, NONE, Offset, TopicId, TopicPartition, Uuid};
+use crate::types::{LeaderEpoch, Millis, NONE, Offset, TopicId, TopicPartition};
 
 /// The details of the segment that is written to.
 #[derive(Debug)]
@@ -466,7 +466,11 @@ impl Log {
     }
 
     /// Renames the directory so that it will be removed, and gives the new path. It is not opened as a log again.
-    pub fn rename_for_delete(&mut self, unique: Uuid) -> Result<PathBuf, Error> {
+    #[cfg(test)]
+    pub(crate) fn rename_for_delete(
+        &mut self,
+        unique: crate::types::Uuid,
+    ) -> Result<PathBuf, Error> {
         self.rename_dir(&names::deleted(&self.topic_partition, unique))
     }
 

@@ -14,6 +14,7 @@ use rustix::io::Errno;
 
 use super::{Entry, File, Files, Volume};
 use crate::error::{is_disk_full, is_shortage};
+use crate::log::failed_sync;
 use crate::log::room::{Room, holds_records};
 use crate::types::Millis;
 
@@ -24,6 +25,8 @@ type Told = Box<dyn Fn() + Send + Sync>;
 pub struct Failures {
     dirs: Vec<(PathBuf, AtomicBool)>,
     rooms: Vec<Room>,
+    /// The file system, not watched.
+    files: Arc<dyn Files>,
     told: OnceLock<Told>,
 }
 
@@ -71,7 +74,7 @@ impl Failures {
     pub fn new(dirs: &[PathBuf], files: &Arc<dyn Files>) -> Arc<Self> {
         let rooms = dirs.iter().map(|dir| Room::new(dir.clone(), files.clone())).collect();
         let dirs = dirs.iter().map(|dir| (dir.clone(), AtomicBool::new(false))).collect();
-        Arc::new(Self { dirs, rooms, told: OnceLock::new() })
+        Arc::new(Self { dirs, rooms, files: files.clone(), told: OnceLock::new() })
     }
 
     /// The room in the directory with the index `at`.
@@ -264,7 +267,15 @@ impl File for WatchedFile {
     }
 
     fn fdatasync(&self) -> io::Result<()> {
-        self.failures.heed(self.holder, self.file.fdatasync(), is_of_device_in_sync)
+        let (synced, failures) = (self.file.fdatasync(), &self.failures);
+        if let (Err(error), Some(at)) = (&synced, self.holder) {
+            // The note may need the reserve, and must be there before the failure ends the process.
+            if is_disk_full(error) {
+                failures.room(at).ran_out(0);
+            }
+            failed_sync::note(&*failures.files, &failures.dirs[at].0);
+        }
+        failures.heed(self.holder, synced, is_of_device_in_sync)
     }
 
     fn allocate(&self, position: u64, len: u64) -> io::Result<()> {

@@ -383,3 +383,40 @@ fn a_directory_from_the_time_of_zookeeper_gets_an_id() {
     assert!(named.directory_id.is_some());
     assert_eq!(MetaProperties { directory_id: None, ..named }, old);
 }
+
+#[test]
+fn records_whose_sync_has_failed_in_an_earlier_process_reach_the_disk() {
+    let mut files = MemoryFiles::new();
+    for has_room in [false, true] {
+        let manager = manager(&files);
+        files.fsync_dir(Path::new("/")).unwrap();
+        let mut log = open_in(&manager, 0, 0);
+        append(&mut log, batch(1, 10, NOW)).unwrap();
+        files.fill_at_sync_under((!has_room).then_some(Path::new("/a")));
+        assert_eq!(log.flush(log.log_end_offset(), NOW).is_ok(), has_room);
+        files = files.after_kill();
+    }
+    let (files, note) = (files.after_power_loss(0), Path::new("/a/.sync-failed"));
+    let last = manager(&files);
+    let mut log = open_in(&last, 0, 0);
+    assert_eq!(log.log_end_offset(), 2);
+
+    log.close(NOW).unwrap();
+    last.closed(0, &log.topic_partition().clone(), log.offsets());
+    last.clean_shutdown(1);
+    assert!(files.len(note).is_ok());
+    manager(&files);
+    assert!(files.len(note).is_err());
+}
+
+#[test]
+fn a_log_that_is_being_made_counts_as_deleted_only_for_the_next_process() {
+    let files = MemoryFiles::new();
+    let first = manager(&files);
+    let at = TopicPartition::new("t", 0);
+    files.fail_next(Call::Rename, Errno::NOSPC);
+    let view = PartitionView::new(at.clone());
+    assert!(first.open_log(0, view, Arc::new(small()), Owner::default(), NOW).is_err());
+    assert_eq!(first.discover().unwrap(), []);
+    assert_eq!(manager(&files.after_kill()).discover().unwrap()[0].kind, Directory::Deleted(at));
+}
