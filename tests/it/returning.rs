@@ -148,3 +148,45 @@ fn damaged_records_are_copied_again_from_another_replica() {
     cluster.await_well();
     assert_eq!(records(&cluster, damaged, "t"), sound);
 }
+
+/// The names in a node's log directory, or in a folder of it.
+fn names_in(cluster: &Cluster, id: i32, folder: &str) -> Vec<String> {
+    let entries = std::fs::read_dir(cluster.dir(id).join("data").join(folder)).expect("a folder");
+    entries.flatten().map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()
+}
+
+/// The first offsets of the segments of a node's metadata log.
+fn metadata_segments(cluster: &Cluster, id: i32) -> impl Iterator<Item = i64> {
+    let names = names_in(cluster, id, "__cluster_metadata-0").into_iter();
+    names.filter_map(|name| name.strip_suffix(".log")?.parse().ok())
+}
+
+#[test]
+fn a_broker_keeps_its_records_when_the_controllers_have_lost_their_disks() {
+    let short_log = [
+        "metadata.max.idle.interval.ms=20",
+        "metadata.log.segment.ms=100",
+        "metadata.log.max.record.bytes.between.snapshots=1000",
+        "metadata.max.retention.bytes=1",
+    ];
+    let mut cluster = Cluster::split(1, 1, &short_log);
+    cluster.create("t", 1, 1);
+    assert_eq!(cluster.tool("console-producer", &["--topic", "t"], "the only copy\n"), "");
+    cluster.pause(1);
+    cluster.kill(3001);
+    // A segment has about five records.
+    let end = metadata_segments(&cluster, 3001).max().expect("a segment") + 50;
+    cluster.wipe(3001);
+    cluster.start(3001);
+    until("the broker can only get a snapshot", || {
+        metadata_segments(&cluster, 3001).min().is_some_and(|start| start > end)
+    });
+    cluster.resume(1);
+    until("the topic is gone", || !names_in(&cluster, 1, "").iter().any(|name| name == "t-0"));
+    let kept = names_in(&cluster, 1, "").into_iter().find(|name| name.starts_with("t-0."));
+    let kept = kept.filter(|name| name.ends_with("-stray")).expect("the log is set aside");
+    let segment = cluster.dir(1).join("data").join(kept).join("00000000000000000000.log");
+    assert!(
+        String::from_utf8_lossy(&std::fs::read(segment).expect("read")).contains("the only copy")
+    );
+}

@@ -71,16 +71,30 @@ pub(super) fn start_late(
     })
 }
 
-/// Renames the directory while the actor still has the log, ends the actor, and removes the files later.
+/// What becomes of the records of a replica that is removed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Fate {
+    /// They are deleted after `file.delete.delay.ms`.
+    Deleted,
+    /// They are [set aside](set_aside).
+    Kept,
+}
+
+/// Renames the directory while the actor still has the log, ends the actor, and removes the files later unless they
+/// are kept.
 pub(super) async fn remove_replica(
     logs: Arc<LogManager>,
     supervisor: Addr<Supervisor>,
     replica: Arc<Replica>,
     mut ticket: Ticket,
+    fate: Fate,
 ) {
     ticket.comes().await;
+    let named = if fate == Fate::Deleted { names::deleted } else { names::stray };
+    let new_name = named(&replica.name, Uuid::random());
+    let wanted = new_name.clone();
     // This comes first: if the process dies now, the next start finds a deleted directory and not a partition.
-    let renamed = replica.with_log(|log| log.rename_for_delete(Uuid::random())).await;
+    let renamed = replica.with_log(move |log| log.rename_dir(&wanted)).await;
     // The answer only says whether the child existed.
     let _ = supervisor.send(RemoveChild(replica.name.to_string().into())).await;
     if renamed.is_err() && logs.is_of_another(replica.log_dir(), &replica.name, replica.id.topic_id)
@@ -91,14 +105,16 @@ pub(super) async fn remove_replica(
     logs.forget(replica.log_dir(), &replica.name);
     let renamed = match renamed {
         Ok(renamed) => renamed,
-        // A log that cannot be opened is deleted too.
-        Err(_) => logs.set_aside(replica.log_dir(), &replica.name, |name| {
-            names::deleted(name, Uuid::random())
-        }),
+        // A log that cannot be opened goes the same way.
+        Err(_) => logs.set_aside(replica.log_dir(), &replica.name, |_| new_name),
     };
     // The next replica of this name may start.
     drop(ticket);
     match renamed {
+        Ok(path) if fate == Fate::Kept => {
+            tracing::warn!(partition = %replica.name, path = %path.display(),
+                "missing in a snapshot of the metadata: set aside. Remove the directory if it was deleted or moved");
+        }
         Ok(path) => {
             let delay_ms = replica.settings().config.file_delete_delay_ms;
             until_removable(&logs, replica.log_dir(), delay_ms).await;

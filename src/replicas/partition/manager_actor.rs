@@ -13,6 +13,7 @@
 //! | a topic that is new, or has new partitions of this node | a replica, its actor, its directory |
 //! | a leader or its epoch | the replica's, at once; appends that wait are held against it |
 //! | a topic that is gone, or a replica of it | out of the table, renamed, removed later |
+//! | the same, if the image comes from a snapshot | out of the table, set aside: nothing shows that a person wanted it |
 //! | a configuration | the settings, then the open log's |
 //! | the first that knows this life of the node | all replicas start; unwanted directories are set aside |
 //!
@@ -31,7 +32,7 @@ use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
 use super::configs::opening_max;
-use super::directories::{make_dirs, remove_replica, set_aside};
+use super::directories::{Fate, make_dirs, remove_replica, set_aside};
 use super::home::Home;
 use super::mover_actor::Mover;
 use super::name_queue::NameQueue;
@@ -230,7 +231,7 @@ impl PartitionManager {
         let is_orphan = |replica: &Arc<Replica>| image.topics.by_id(replica.id.topic_id).is_none();
         let orphans: Vec<_> = self.spec.table.all().into_iter().filter(is_orphan).collect();
         for replica in orphans {
-            self.remove(&replica);
+            self.remove_unassigned(&replica);
             self.spec.metrics.topics.forget(&replica.name.topic);
         }
     }
@@ -302,7 +303,7 @@ impl PartitionManager {
         for (id, registration) in topic.registrations() {
             if !registration.is_replica(self.spec.node_id) {
                 if let Some(replica) = self.spec.table.get(&id) {
-                    self.remove(&replica);
+                    self.remove_unassigned(&replica);
                 }
                 continue;
             }
@@ -314,7 +315,7 @@ impl PartitionManager {
                     tracing::warn!(partition = %lost.name, "its log is of no use: the records are copied from other replicas");
                     self.replaced.insert(id);
                 }
-                self.remove(&lost);
+                self.remove(&lost, Fate::Deleted);
             }
             let replica = known.unwrap_or_else(|| {
                 let settings =
@@ -377,18 +378,25 @@ impl PartitionManager {
         crate::faults::pass("gone", &topic.name);
         for (id, _) in topic.registrations() {
             if let Some(replica) = self.spec.table.get(&id) {
-                self.remove(&replica);
+                self.remove_unassigned(&replica);
             }
         }
     }
 
-    /// Removes a replica from the table, ends its actor, and renames its directory, which is removed later.
-    fn remove(&mut self, replica: &Arc<Replica>) {
+    /// Removes a replica that the metadata no longer gives to this node. Its records go only if this node has replayed
+    /// the decision.
+    fn remove_unassigned(&mut self, replica: &Arc<Replica>) {
+        let fate = if self.spec.table.has_seen_all_changes() { Fate::Deleted } else { Fate::Kept };
+        self.remove(replica, fate);
+    }
+
+    /// Removes a replica from the table, ends its actor, and renames its directory.
+    fn remove(&mut self, replica: &Arc<Replica>, fate: Fate) {
         self.spec.table.change(|table| table.remove(replica));
         self.unknown.remove(&replica.id);
         // A later topic of the same name may use another log directory.
         let copy = self.places.forget(&replica.name, replica.log_dir());
-        self.remove_dirs(copy.into_iter().collect());
+        self.remove_dirs(copy.into_iter().filter(|_| fate == Fate::Deleted).collect());
         if let Some(moving) = self.spec.table.moving(&replica.id) {
             moving.cancel();
         }
@@ -400,6 +408,7 @@ impl PartitionManager {
             supervisor,
             replica.clone(),
             ticket,
+            fate,
         ));
     }
 }

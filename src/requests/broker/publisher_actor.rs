@@ -223,6 +223,9 @@ impl Publisher {
     /// published image. Publishing it would delete the partitions that were created since, with all their data.
     fn load(&mut self, image: Arc<Image>, ctx: &mut Context<Self>) {
         self.provenance = image.provenance;
+        if let Some(partitions) = &self.spec.partitions {
+            partitions.table.set_loaded_offset(image.provenance.offset);
+        }
         self.loader.replace((*image).clone());
         self.return_to(Arc::unwrap_or_clone(image), ctx);
     }

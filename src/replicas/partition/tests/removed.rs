@@ -1,6 +1,6 @@
 //! Replicas that the metadata does not have any more.
 
-use super::super::directories::remove_replica;
+use super::super::directories::{Fate, remove_replica};
 use super::super::name_queue::NameQueue;
 use super::*;
 
@@ -14,7 +14,7 @@ fn the_directory_of_another_topic_stays() {
         drop(open_moved(&logs, &other, NOW).unwrap());
         let top = Supervisor::new("partitions", Intensity::per_minute(0), Clock::System).start();
         let ticket = NameQueue::default().join(&removed.name);
-        remove_replica(logs, top, removed, ticket).await;
+        remove_replica(logs, top, removed, ticket, Fate::Deleted).await;
         assert!(files.list(Path::new("/one/t-0")).is_ok());
     });
 }
