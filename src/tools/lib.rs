@@ -8,7 +8,7 @@ use vltava_formats::{catalog, schema};
 use vltava_network::{client, http, sasl, tls, transport};
 use vltava_objects::{archive, object_store};
 use vltava_protocol::{clock, encoding, error, java, re2, types, wire};
-use vltava_runtime::{config, host_name};
+use vltava_runtime::{config, faults, host_name, together};
 use vltava_storage::{encryption, log};
 
 // Kafka's tools, and our own tools for clusters.

@@ -1,18 +1,27 @@
 """Backups: to a directory and to a store that speaks S3, and back into another cluster."""
 
+import base64
+import json
 import os
+import shutil
 import subprocess
+import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
-from node import Node, binary, until
+from node import Node, binary, free_ports, until
+from released_offers import call
 from s3_server import S3Server
 from test_transactions import read, send, transactional
+from tiered_cluster import Cluster, values
+
+from web import tool
 
 GROUP = "readers"
+DAY_MS = 86_400_000
 
 
 @pytest.fixture
@@ -128,3 +137,168 @@ def test_a_topic_takes_back_records_that_it_would_refuse_now(
     server = ["--bootstrap-server", own_node_with().address]
     assert "old: 1 partitions, 1 records" in vltava("restore", *server, "--from", place)
     until("the setting is back", lambda: guard in vltava("configs", *server, "--describe", "--topic", "old"))
+
+
+def on(node: Node, command: str, *more: str) -> str:
+    name, *words = command.split()
+    return vltava(name, "--bootstrap-server", node.address, *words, *more)
+
+
+def write(node: Node, topic: str, words: str, timestamp: int = 0) -> None:
+    producer = Producer({"bootstrap.servers": node.address})
+    for word in words.split():
+        producer.produce(topic, word, timestamp=timestamp)
+    assert producer.flush(60) == 0
+
+
+def shown(port: int, topic: str) -> list[bytes]:
+    """The newest values of a topic in the console."""
+    token = json.loads(call(port, "/api/session", {})[2])["token"]
+    status, _, text = call(port, "/api/messages", {"topic": topic, "from": "newest"}, token)
+    assert status == 200, text
+    return sorted(base64.b64decode(record["value"]["data"]) for record in json.loads(text)["records"])
+
+
+def test_records_that_a_slow_store_holds_back_are_awaited(store: S3Server, tmp_path: Path) -> None:
+    [console], place = free_ports(1), tmp_path / "place"
+    own = {"diskless.linger.ms": 5, "remote.fetch.max.wait.ms": 20, "console.listener": f"127.0.0.1:{console}"}
+    nodes = Cluster(tmp_path, 1, store.properties() | own)
+    try:
+        nodes.start()
+        saved, seen = (nodes.create([1], settings={"diskless.enable": "true"}).produce(0, 3) for _ in range(2))
+        # A start empties the cache.
+        nodes.servers[1].stop()
+        nodes.start()
+        store.faults(delay=0.2)
+        backup = ["backup", "-b", nodes.address, "--to", str(place), "--topics", saved.name]
+        vltava(*backup)
+        assert shown(console, seen.name) == values(0, 3)
+        store.faults()
+
+        # An earlier release has left out a record, and claims its offset.
+        [file] = place.glob("backups/*.json")
+        manifest = json.loads(file.read_text())
+        [partition] = manifest["topics"][0]["partitions"]
+        assert [(one["last"], one["until"]) for one in partition["files"]] == [(2, 3)]
+        saved.produce(3, 6)
+        partition["end"] = partition["files"][0]["until"] = 5
+        del partition["files"][0]["last_crc"]
+        file.write_text(json.dumps(manifest))
+        vltava(*backup)
+        vltava("topics", "--bootstrap-server", nodes.address, "--delete", "--topic", saved.name)
+        until("the topic is gone", lambda: not saved.state())
+        vltava("restore", "-b", nodes.address, "--from", str(place))
+        assert saved.read() == values(0, 6)
+    finally:
+        nodes.end()
+
+
+def test_a_log_may_end_in_offsets_without_records(own_node_with: Callable[..., Node], tmp_path: Path) -> None:
+    [console], place = free_ports(1), str(tmp_path / "place")
+    node = own_node_with(f"console.listener=127.0.0.1:{console}")
+    on(node, "topics --create --topic t")
+    write(node, "t", "a b")
+    node.stop()
+    (next(Path(node.directory).rglob("t-0")) / f"{50:020}.log").touch()
+    next(Path(node.directory).rglob(".kafka_cleanshutdown")).unlink()
+    node.start()
+    until("the log ends behind the gap", lambda: on(node, "get-offsets --topic t") == "t:0:50\n", 10)
+    on(node, "backup --to", place)
+    assert shown(console, "t") == [b"a", b"b"]
+    write(node, "t", "c")
+    on(node, "backup --to", place)
+    other = own_node_with()
+    on(other, "restore --from", place)
+    assert read(other, "t", count=3) == ["a", "b", "c"]
+
+
+def test_a_backup_notices_other_records_at_its_offsets(own_node_with: Callable[..., Node], tmp_path: Path) -> None:
+    first, place = own_node_with(), str(tmp_path / "place")
+    on(first, "topics --create --topic t")
+    write(first, "t", "a")
+    first.stop()
+    # Both go on in the same leader epoch.
+    second = Node(shutil.copytree(first.directory, str(tmp_path / "old-disk")))
+    write(first.start(), "t", "lost")
+    on(first, "backup --to", place)
+    try:
+        write(second.start(), "t", "b c")
+        assert "t-0 is copied again as a whole" in on(second, "backup --to", place)
+    finally:
+        second.end()
+    other = own_node_with()
+    on(other, "restore --from", place)
+    assert read(other, "t", count=3) == ["a", "b", "c"]
+
+
+class Forgetful(dict[str, bytes]):
+    """The objects of a store that confirms files of records, and keeps only a part of each."""
+
+    def __setitem__(self, key: str, content: bytes) -> None:
+        super().__setitem__(key, content[:-1] if key.endswith(".log") else content)
+
+
+def test_a_backup_checks_its_files(own_node: Node, store: S3Server) -> None:
+    backup = ["backup", "-b", own_node.address, "--to", f"s3://{store.bucket}/main"]
+    on(own_node, "topics --create --topic t")
+    for word in "abc":
+        write(own_node, "t", word)
+        vltava(*backup)
+    del store.objects[sorted(key for key in store.objects if key.endswith(".log"))[1]]
+    assert "files of earlier backups are missing" in vltava(*backup)
+
+    write(own_node, "t", "d")
+    store.objects = Forgetful(store.objects)
+    failed = tool(*backup)
+    assert failed.returncode == 1 and "was written, but has other bytes" in failed.stderr
+    assert len(vltava(*backup, "--list").splitlines()) == 4
+    assert tool(*backup, "--topics", "misspelt").returncode == 1
+
+
+def test_old_records_outlast_their_restore(own_node_with: Callable[..., Node], tmp_path: Path) -> None:
+    first, place = own_node_with("log.retention.hours=720", "log.initial.task.delay.ms=3600000"), str(tmp_path)
+    written = int(time.time() * 1000) - 10 * DAY_MS
+    on(first, "topics --create --topic inherits")
+    on(first, f"topics --create --topic expired --config retention.ms={DAY_MS}")
+    for topic in ("inherits", "expired"):
+        write(first, topic, "a", written)
+    on(first, "backup --to", place)
+    eager = ["log.retention.check.interval.ms=10", "log.initial.task.delay.ms=0"]
+    second = own_node_with("log.message.timestamp.type=LogAppendTime", *eager)
+    assert f"--topic expired --add-config retention.ms={DAY_MS}" in on(second, "restore --from", place)
+
+    # Retention has had a round when it has deleted a later record.
+    on(second, "topics --create --topic later --config retention.ms=1")
+    write(second, "later", "a")
+    until("retention has run", lambda: on(second, "get-offsets --topic later --time earliest") == "later:0:1\n")
+    for topic in ("inherits", "expired"):
+        line = f"console-consumer --topic {topic} --partition 0 --offset 0 --max-messages 1 --timeout-ms 20000"
+        assert on(second, line, "--formatter-property", "print.timestamp=true") == f"CreateTime:{written}\ta\n"
+    assert f"retention.ms={30 * DAY_MS} " in on(second, "configs --describe --topic inherits")
+
+
+def test_an_encrypted_topic_stays_encrypted(own_node_with: Callable[..., Node], tmp_path: Path) -> None:
+    keys, others, place = tmp_path / "keys", tmp_path / "other-keys", tmp_path / "place"
+    for file in (keys, others):
+        file.write_text(f"cards-1 = {base64.b64encode(os.urandom(32)).decode()}\n")
+    first = own_node_with(f"encryption.keys.location={keys}", "log.encryption.key=cards-1")
+    on(first, "topics --create --topic cards")
+    write(first, "cards", "secret-1 secret-2")
+
+    def has_secret(folder: Path | str) -> bool:
+        return any(b"secret-" in file.read_bytes() for file in Path(folder).rglob("*.log"))
+
+    backup = ["backup", "-b", first.address, "--to"]
+    in_clear = tool(*backup, tmp_path / "in-clear")
+    assert in_clear.returncode == 0 and "cards is encrypted, but the backup has its records in clear" in in_clear.stderr
+    assert has_secret(tmp_path / "in-clear")
+    vltava(*backup, str(place), "--encryption-keys", str(keys))
+    assert "give --encryption-keys" in tool(*backup, place).stderr
+    assert not has_secret(place)
+
+    second = own_node_with(f"encryption.keys.location={keys}")
+    restore = ["restore", "-b", second.address, "--from", str(place)]
+    assert [tool(*restore, *more).returncode for more in ([], ["--encryption-keys", str(others)])] == [1, 1]
+    vltava(*restore, "--encryption-keys", str(keys))
+    assert read(second, "cards", count=2) == ["secret-1", "secret-2"]
+    assert not has_secret(second.directory)

@@ -7,9 +7,12 @@ from pathlib import Path
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
-from node import Node, binary
+from node import Node, binary, until
 from s3_server import S3Server
 from test_transactions import read, send, transactional
+from tiered_cluster import Cluster, Topic
+
+from web import tool
 
 FIRST = 5_000_000_000
 
@@ -81,14 +84,48 @@ def test_a_topic_comes_back_with_its_offsets(own_node_with: Callable[..., Node],
         assert f"orders-0: offsets {FIRST} to {FIRST + 6}," in restore(0, "--list")
         assert "orders: made with 1 partition" in restore(0, "--bootstrap-server", new.address)
         assert "must be stopped" in restore(1)
+        assert "it is empty" in restore(1, "--bootstrap-server", new.address, "--verify")
         new.stop()
         assert f"aborted at {FIRST + 7}" in restore(0)
-        assert "it is not empty" in restore(0)
+        assert "it is not empty. It has the records" in restore(0)
+        new.start(new.port())
+        assert "it serves its copies" in restore(0, "--bootstrap-server", new.address, "--verify")
         assert store.objects == before
 
-    new.start(new.port())
     # It may get the id that the old producer had.
     send(Producer({"bootstrap.servers": new.address, "enable.idempotence": True}), "orders", "c")
     assert committed_records(new, 3) == [(0, "a"), (4, "b"), (8, "c")]
     new.kill()
     assert committed_records(new.start(new.port()), 3) == [(0, "a"), (4, "b"), (8, "c")]
+
+
+def test_the_second_step_succeeds_only_where_nothing_is_missing(tmp_path: Path) -> None:
+    with S3Server() as store:
+        nodes = Cluster(tmp_path, 2, store.properties())
+        try:
+            nodes.start()
+            old = nodes.create([1]).fill()
+            saved = dict(store.objects)
+
+            def step(broker: int) -> tuple[int, str]:
+                nodes.servers[broker].stop()
+                done = tool("restore", "--from-tiered", nodes.servers[broker].file)
+                nodes.servers[broker].start()
+                nodes.until_up(broker)
+                return done.returncode, done.stdout + done.stderr
+
+            # The copies of a topic that this cluster has never had.
+            name = "restored"
+            store.objects = {key.replace(old.name, name): content for key, content in saved.items()}
+            code, said = step(2)
+            assert code == 1 and "make it first" in said
+            assert tool("restore", "--from-tiered", nodes.servers[1].file, "-b", nodes.address).returncode == 0
+            new = Topic(nodes, name)
+            until("the topic is known", new.state)
+            owner = new.produce(20, 21).state()["leader_id"]
+            code, said = step(3 - owner)
+            assert code == 0 and "nothing to do" in said
+            code, said = step(owner)
+            assert code == 1 and "It lacks the records" in said
+        finally:
+            nodes.end()

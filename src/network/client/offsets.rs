@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{ClientError, Cluster, Connection};
+use super::{ClientError, Cluster};
 use crate::error::ErrorCode;
 use crate::types::{LeaderEpoch, Millis, NodeId, Offset, TopicPartition, by_topic};
 use crate::wire::messages::list_offsets::{
@@ -16,8 +16,6 @@ use crate::wire::messages::offset_fetch::{
 pub const LATEST: Millis = -1;
 /// The timestamp that means its beginning.
 pub const EARLIEST: Millis = -2;
-/// The timestamp that means the beginning of its local log, and the first version of ListOffsets that has it.
-const EARLIEST_LOCAL: (Millis, i16) = (-4, 8);
 /// The last version of OffsetFetch that names topics.
 const NAMED_VERSION_MAX: i16 = 9;
 
@@ -76,32 +74,6 @@ pub async fn list_offsets(
         }
     }
     Ok(found)
-}
-
-/// Whether the leader has the record at `offset` only in remote storage. A fetch of it may then come back empty and
-/// without an error, although there are records.
-pub async fn is_remote(
-    leader: &Connection,
-    at: &TopicPartition,
-    offset: Offset,
-) -> Result<bool, ClientError> {
-    let (timestamp, since_version) = EARLIEST_LOCAL;
-    if leader.version_of::<ListOffsetsRequest>()? < since_version {
-        return Ok(false);
-    }
-    let partition =
-        ListOffsetsPartition { partition_index: at.partition, timestamp, ..Default::default() };
-    let topic = ListOffsetsTopic {
-        name: at.topic.clone(),
-        partitions: vec![partition],
-        ..Default::default()
-    };
-    let request = ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() };
-    let topics = leader.ask(&request).await?.topics;
-    let found = topics.iter().flat_map(|topic| &topic.partitions).next();
-    let found =
-        found.ok_or_else(|| ClientError::Protocol("an answer without its partition".into()))?;
-    ClientError::check(found.error_code, None).map(|()| offset < found.offset)
 }
 
 /// The committed offsets of a group, of these partitions or of all. Partitions without one are left out.

@@ -71,7 +71,7 @@ fn authenticated(readable: &[u8]) -> Vec<u8> {
 impl DataKey {
     /// Appends the stored form of a batch to `out`, given its header and its packed records, and returns the stored
     /// header.
-    pub(crate) fn encrypt(
+    pub fn encrypt(
         &self,
         plain: &BatchHeader,
         records: &[u8],

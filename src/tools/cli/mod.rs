@@ -19,6 +19,7 @@ mod user_file;
 
 use crate::schema::Format;
 pub use help::HELP;
+pub use own::backup::in_store as backups;
 
 /// The name of a command, and the function that runs it: from the arguments behind the name to the exit code.
 pub type Command = (&'static str, fn(&[String]) -> i32);

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::fault::{Fault, check};
 use crate::client::Cluster;
-use crate::client::offsets::is_remote;
+use crate::client::consumer::gap;
 use crate::types::{NodeId, Offset, PartitionId, TopicPartition};
 use crate::wire::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
 use crate::wire::records::{Batch, Record, split};
@@ -20,8 +20,8 @@ const RESPONSE_BYTES: i32 = 4 << 20;
 const PARTITION_BYTES: i32 = 1 << 20;
 /// The most that a batch may unpack to.
 const UNPACKED_BYTES: usize = 64 << 20;
-/// So often a search asks again for records that remote storage has not given yet, with this pause.
-const REMOTE_TRIES: (u32, Duration) = (20, Duration::from_millis(100));
+/// So often a search asks again for records that a leader holds back, with this pause.
+const TRIES: (u32, Duration) = (20, Duration::from_millis(100));
 
 /// From where a search goes on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -163,76 +163,82 @@ pub(super) async fn read(
                 ..Default::default()
             });
         }
-        let mut received = 0;
+        let mut round = Round::default();
         for (leader, partitions) in leaders {
-            received += fetch(cluster, (leader, topic), partitions, stretches, show).await?;
+            fetch(cluster, (leader, topic), partitions, stretches, show, &mut round).await?;
         }
-        if received == 0 {
-            if !waits_for_remote(cluster, topic, stretches).await? {
-                // Nothing more can be read.
+        if round.bytes == 0 && !round.has_passed_gap {
+            if !round.is_held_back {
+                // The other stretches lie behind the ends of their partitions.
                 break;
             }
             tries += 1;
-            if tries > REMOTE_TRIES.0 {
+            if tries > TRIES.0 {
                 return Err(Fault::unknown(
-                    "Remote storage has not given the records yet. Try again.",
+                    "Remote storage or a quota holds the records back. Try again.",
                 ));
             }
-            tokio::time::sleep(REMOTE_TRIES.1).await;
+            tokio::time::sleep(TRIES.1).await;
         }
-        *budget = budget.saturating_sub(received);
+        *budget = budget.saturating_sub(round.bytes);
     }
     Ok(())
 }
 
-/// Whether the next record of a stretch is in remote storage.
-async fn waits_for_remote(
-    cluster: &mut Cluster,
-    topic: &str,
-    stretches: &[Stretch],
-) -> Result<bool, Fault> {
-    for stretch in stretches.iter().filter(|stretch| !stretch.is_done()) {
-        let Some(leader) = cluster.leader(topic, stretch.partition) else { continue };
-        let at = TopicPartition::new(topic, stretch.partition);
-        if is_remote(&*cluster.node(leader).await?, &at, stretch.at).await? {
-            return Ok(true);
-        }
-    }
-    Ok(false)
+/// The results of one fetch from each leader.
+#[derive(Default)]
+struct Round {
+    bytes: usize,
+    has_passed_gap: bool,
+    /// Whether a partition has records that have not come.
+    is_held_back: bool,
 }
 
-/// Reads on from one leader. Returns the number of bytes that have come.
+/// Reads on from one leader.
 async fn fetch(
     cluster: &mut Cluster,
-    (leader, topic): (NodeId, &str),
+    (leader, name): (NodeId, &str),
     partitions: Vec<FetchPartition>,
     stretches: &mut [Stretch],
     show: &Show<'_>,
-) -> Result<usize, Fault> {
-    let topic = FetchTopic { topic: topic.to_owned(), partitions, ..Default::default() };
-    let request =
+    round: &mut Round,
+) -> Result<(), Fault> {
+    let topic = FetchTopic { topic: name.to_owned(), partitions, ..Default::default() };
+    let mut request =
         FetchRequest { max_bytes: RESPONSE_BYTES, topics: vec![topic], ..Default::default() };
     let node = cluster.node(leader).await?;
-    let answer =
-        node.send(&request, node.version_up_to::<FetchRequest>(NAMED_VERSION_MAX)?).await?;
+    let version = node.version_up_to::<FetchRequest>(NAMED_VERSION_MAX)?;
+    gap::ask(&mut request, version);
+    let answer = node.send(&request, version).await?;
     check(answer.error_code, None)?;
-    let mut received = 0;
-    for partition in answer.responses.into_iter().flat_map(|topic| topic.partitions) {
+    let partitions: Vec<_> = answer.responses.into_iter().flat_map(|it| it.partitions).collect();
+    // A client beyond its quota gets no partitions.
+    round.is_held_back |= partitions.is_empty();
+    let bytes: usize = partitions.iter().flat_map(|one| &one.records).map(|it| it.len()).sum();
+    round.bytes += bytes;
+    for partition in &partitions {
         check(partition.error_code, None)?;
-        let records = partition.records.unwrap_or_default();
-        received += records.len();
         let mut known = stretches.iter_mut();
         let Some(stretch) = known.find(|one| one.partition == partition.partition_index) else {
             continue;
         };
-        for batch in split(&records).map_while(Result::ok) {
+        // Beside the records of others, a partition may only have lacked room.
+        if bytes == 0 && stretch.at < partition.high_watermark {
+            let at = TopicPartition::new(name, stretch.partition);
+            let wanted = stretch.at..partition.high_watermark;
+            let next = gap::next_offset(&node, &at, wanted, partition).await?;
+            round.has_passed_gap |= next > stretch.at;
+            round.is_held_back |= next == stretch.at;
+            stretch.at = next.min(stretch.range.end);
+        }
+        for batch in split(partition.records.as_deref().unwrap_or_default()).map_while(Result::ok) {
             if stretch.is_done() {
                 break;
             }
             stretch.take(&batch, show);
         }
     }
-    Ok(received)
+    Ok(())
 }
 
 #[cfg(test)]

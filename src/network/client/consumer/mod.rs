@@ -12,6 +12,7 @@ mod chunk;
 mod classic;
 mod error;
 mod fetch;
+pub mod gap;
 mod member;
 mod modern;
 mod positions;

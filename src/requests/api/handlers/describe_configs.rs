@@ -14,15 +14,16 @@ use crate::api::config_changes::{check_granted, current_config, meant};
 use crate::api::context::Call;
 use crate::api::{dedup, permissions};
 use crate::client::mirrors::is_of_mirrors;
-use crate::config::Config;
-use crate::config::describe::{self, Entry};
+use crate::config::describe::{self, ConfigSource, Entry};
 use crate::config::dynamic::Settings;
 use crate::config::keys::Kind;
+use crate::config::{Config, master_key};
 use crate::controller::names;
 use crate::error::{ApiError, ErrorCode};
 use crate::logging;
 use crate::metadata::Image;
 use crate::metadata::configs::ResourceType;
+use crate::metadata::own_settings::{ENCRYPTION_KEY, former_master_key};
 use crate::types::NodeId;
 use crate::wire::messages::describe_configs::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
@@ -115,8 +116,11 @@ fn answer(view: &View<'_>, request: &DescribeConfigsRequest) -> DescribeConfigsR
             ..Default::default()
         };
         match entries {
-            Ok(entries) => {
+            Ok(mut entries) => {
                 let wanted: HashSet<_> = resource.configuration_keys.iter().flatten().collect();
+                if kind == ResourceType::TOPIC && wanted.iter().any(|key| *key == ENCRYPTION_KEY) {
+                    entries.extend(view.inherited_key(name));
+                }
                 let is_wanted = |entry: &Entry| wanted.is_empty() || wanted.contains(&entry.name);
                 let chosen = entries.into_iter().filter(is_wanted);
                 result.configs = chosen.map(|entry| shown(entry, request)).collect();
@@ -173,6 +177,20 @@ impl View<'_> {
                 Ok(describe::describe_group(self.config, settings))
             }
         }
+    }
+
+    /// The master key of an encrypted topic that has no such setting of its own. Only those who name the setting get
+    /// it: other clients see Kafka's list.
+    fn inherited_key(&self, topic: &str) -> Option<Entry> {
+        if self.image.configs.value(ResourceType::TOPIC, topic, ENCRYPTION_KEY).is_some() {
+            return None;
+        }
+        let of_brokers = Some(self.config.log_encryption_key()).filter(|key| !key.is_empty());
+        let key = master_key(of_brokers.or_else(|| former_master_key(self.image, topic))?)?;
+        let settings = Settings::from([(ENCRYPTION_KEY.to_owned(), key.to_owned())]);
+        let mut entries = describe::describe_topic(self.config, &settings).into_iter();
+        let entry = entries.find(|entry| entry.name == ENCRYPTION_KEY)?;
+        Some(Entry { source: ConfigSource::StaticBroker, synonyms: Vec::new(), ..entry })
     }
 
     fn check_node(&self, name: &str, or: &str) -> Result<(), ApiError> {

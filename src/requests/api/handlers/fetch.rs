@@ -22,6 +22,8 @@
 //! OFFSET_OUT_OF_RANGE (the client resets, as `auto.offset.reset` says), and KAFKA_STORAGE_ERROR. For records in remote
 //! storage (`fetch_remote`): REPLICA_NOT_AVAILABLE, and for a follower OFFSET_MOVED_TO_TIERED_STORAGE.
 //!
+//! A tool may ask why a partition has no records: see `client::consumer::gap`.
+//!
 //! A fetch with a replica id is a follower's (`fetch_follower`). Consumers may read from followers, and leaders send
 //! them to a replica in their rack (`fetch_nearby`).
 
@@ -39,6 +41,7 @@ use crate::api::context::Call;
 use crate::api::fetch_session::{Plan, SessionRequest, TopicRef, Wanted};
 use crate::api::table::decode;
 use crate::api::{Refusal, frame, isolation};
+use crate::client::consumer::gap;
 use crate::config::Config;
 use crate::error::ErrorCode;
 use crate::quota::Kind;
@@ -61,6 +64,7 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     let (session, limits) = (session_request(&call, &request), limits(&call, &request));
     let (wanted, forgotten) = (wanted(&call, &request), forgotten(&call, &request));
     call.session.by_follower.store(session.from_follower, Ordering::Relaxed);
+    let explains_gaps = gap::is_asked(&request);
     // The request may wait for long, and its frame would stay in memory as long (`api::is_long_poll`).
     drop(request);
     Ok(Box::pin(async move {
@@ -70,19 +74,30 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
         let begun = sessions.lock().begin(session, wanted, &forgotten, connection, now);
         drop(forgotten);
         match begun {
-            Ok(plan) => serve(&call, limits, session, plan).await,
+            Ok(plan) => serve(&call, limits, session, plan, explains_gaps).await,
             Err(code) => refuse(&call, code),
         }
     }))
 }
 
-async fn serve(call: &Call, limits: Limits, session: SessionRequest, plan: Plan) -> Answer {
+async fn serve(
+    call: &Call,
+    limits: Limits,
+    session: SessionRequest,
+    plan: Plan,
+    explains_gaps: bool,
+) -> Answer {
     if limits.follower.is_none()
         && let Some(throttle_ms) = owed(call)
     {
         return nothing_yet(call, &plan, throttle_ms);
     }
-    let reads = fetch_read::gather(call, &plan.wanted, &limits).await;
+    let mut reads = fetch_read::gather(call, &plan.wanted, &limits).await;
+    for (read, wanted) in reads.iter_mut().zip(plan.wanted.iter()).filter(|_| explains_gaps) {
+        if read.slices.is_empty() && read.error().is_none() {
+            gap::attach(&mut read.data, read.gap_end.max(wanted.fetch_offset));
+        }
+    }
     if limits.follower.is_none() {
         charge(call, reads.iter().map(Read::bytes).sum());
     }

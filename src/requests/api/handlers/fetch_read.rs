@@ -88,6 +88,8 @@ pub(in crate::api) struct Read {
     pub(super) counted: usize,
     /// Whether there are later segments, so that the next fetch will find more at once.
     pub(super) is_behind: bool,
+    /// The log has no record from the fetch offset up to here; −1 unless a read of the local log has found none.
+    pub(super) gap_end: Offset,
     /// The leader epoch in which the partition was read.
     leader_epoch: LeaderEpoch,
     /// The view to wait on, and the end that was read up to. Only records beyond that end are new, whatever the limits
@@ -116,6 +118,7 @@ impl Read {
             slices: Vec::new(),
             counted: 0,
             is_behind: false,
+            gap_end: NONE.into(),
             leader_epoch: NONE,
             view: None,
             withheld: None,
@@ -506,8 +509,9 @@ async fn try_read(
         && !found.slices.is_empty()
         && view.segments().last().is_some_and(|active| active.base_offset() > from);
     let view = Some((view, up_to));
+    let gap_end = if found.is_empty() { found.next_offset } else { NONE.into() };
     let (slices, rest) = (found.slices, Read::without_records(data));
-    Ok(Read { slices, counted, is_behind, leader_epoch, view, traffic, ..rest })
+    Ok(Read { slices, counted, is_behind, gap_end, leader_epoch, view, traffic, ..rest })
 }
 
 /// The result for a partition whose local log cannot give the records at `from`. Remote storage may have them.

@@ -4,10 +4,12 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::config::master_key;
+use crate::metadata::own_settings::ENCRYPTION_KEY;
 use crate::types::{LeaderEpoch, Millis, Offset, PartitionId};
 
-/// The version of this form.
-pub(super) const FORMAT: u32 = 1;
+/// The latest version of this form, which has encrypted files. A backup without any has the version 1.
+pub(super) const FORMAT: u32 = 2;
 
 /// One backup.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -32,6 +34,9 @@ pub(super) struct Topic {
     pub(super) replication_factor: i16,
     /// The settings of this topic alone.
     pub(super) configs: BTreeMap<String, String>,
+    /// The brokers' defaults that have decided which records it keeps.
+    #[serde(default)]
+    pub(super) inherited: BTreeMap<String, String>,
     /// In order.
     pub(super) partitions: Vec<Partition>,
 }
@@ -55,9 +60,23 @@ pub(super) struct File {
     /// The offset of its last record, and the epoch of the leader that wrote it.
     pub(super) last: Offset,
     pub(super) epoch: LeaderEpoch,
+    /// A checksum of that record. Earlier releases wrote none.
+    pub(super) last_crc: Option<u32>,
     pub(super) bytes: u64,
     /// The CRC-32C of all its bytes.
     pub(super) crc: u32,
+    /// None if it is not encrypted.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) key: Option<FileKey>,
+}
+
+/// The data key of a file.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct FileKey {
+    /// The name of the master key that wraps it.
+    pub(super) master: String,
+    /// In base64.
+    pub(super) wrapped: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -91,8 +110,7 @@ pub(super) struct Quota {
 impl Manifest {
     /// The bytes of all its files.
     pub(super) fn size(&self) -> u64 {
-        let partitions = self.topics.iter().flat_map(|topic| &topic.partitions);
-        partitions.flat_map(|partition| &partition.files).map(|file| file.bytes).sum()
+        self.topics.iter().flat_map(Topic::files).map(|file| file.bytes).sum()
     }
 
     /// The topic with this name and id.
@@ -109,6 +127,23 @@ impl Manifest {
 }
 
 impl Topic {
+    /// The files of all its partitions.
+    pub(super) fn files(&self) -> impl Iterator<Item = &File> {
+        self.partitions.iter().flat_map(|partition| &partition.files)
+    }
+
+    /// The name of its master key, if it is encrypted.
+    pub(super) fn master_key(&self) -> Option<&str> {
+        self.configs.get(ENCRYPTION_KEY).and_then(|name| master_key(name))
+    }
+
+    /// Whether one of its files may claim records that it lacks: earlier releases skipped those of a diskless topic
+    /// that a slow store held back.
+    pub(super) fn may_have_holes(&self, file: &File) -> bool {
+        let diskless = self.configs.get("diskless.enable");
+        file.last_crc.is_none() && diskless.is_some_and(|it| it.eq_ignore_ascii_case("true"))
+    }
+
     /// Whether records vanish from the middle of its partitions.
     pub(super) fn is_compacted(&self) -> bool {
         self.configs.get("cleanup.policy").is_some_and(|policy| policy.contains("compact"))

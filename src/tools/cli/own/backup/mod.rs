@@ -1,27 +1,37 @@
 //! `vltava backup` and `vltava restore`: records, committed offsets, settings, ACLs and quotas of a cluster, in a
 //! directory or in a bucket. Both are clients of Kafka's protocol, so that any Kafka cluster can be at either end.
 //!
+//! A backup is `save`, `copying` and `reading`; a restore is `restore`, `limits` and `writing`. `place` and `manifest`
+//! have the stored form. Neither reports success before it has read back all that it has written.
+//!
 //! `tiered` is another restore, from the copies of tiered storage.
 
 mod bucket;
+mod copying;
+mod encrypted;
+pub mod in_store;
 mod leaders;
+mod limits;
 mod manifest;
 mod place;
 mod progress;
+mod reading;
 mod restore;
 mod save;
 mod schemas;
 mod tiered;
+mod writing;
 
 use super::command;
 use crate::cli::argparse::{Parsed, Program};
 use crate::cli::options::Exception;
 use crate::cli::tool::{self, IncludeList, terse};
-use crate::cli::{say, time};
+use crate::cli::{complain, say};
 use crate::clock::Clock;
 use manifest::Manifest;
 use place::Place;
 use restore::Wanted;
+use save::Order;
 
 const BACKUP: Program =
     Program { name: "vltava backup", help: include_str!("../../usage/backup.txt"), commands: &[] };
@@ -58,19 +68,23 @@ pub(in crate::cli) fn run_restore(args: &[String]) -> i32 {
 
 async fn backup(place: &Place, parsed: &Parsed) -> Result<(), Exception> {
     let mut cluster = tool::cluster_of(parsed, parsed.value("command-config"))?;
-    let topics = IncludeList::new(parsed.value("topics").unwrap_or(".*"))?;
-    let now = Clock::System.now();
-    let name = time::iso(now).replace([':', ','], "-");
-    let tell = |line: String| say(&format!("{line}\n"));
-    let (manifest, unread) = save::save(&mut cluster, place, (&name, now), &topics, tell).await?;
-    say(&format!("{name}: {}\n", summary(&manifest)));
-    match unread {
-        0 => Ok(()),
-        _ => {
-            let count = command::counted(unread, "topic");
-            Err(terse(format!("{count} cannot be read; all else is saved")))
+    let keys = encrypted::master_keys(parsed.value("encryption-keys"))?;
+    let order = Order::new(parsed.value("topics"), keys, Clock::System.now())?;
+    let mut tell = |line: String| say(&format!("{line}\n"));
+    let saved = save::save(&mut cluster, place, &order, &mut tell).await?;
+    say(&format!("{}: {}\n", order.name, summary(&saved.manifest)));
+    for topic in &saved.manifest.topics {
+        if let Some(key) = topic.master_key()
+            && topic.files().any(|file| file.key.is_none())
+        {
+            complain(&format!(
+                "warning: {} is encrypted, but the backup has its records in clear, and destroying the key {key} will \
+                 not destroy them. --encryption-keys encrypts them\n",
+                topic.name
+            ));
         }
     }
+    saved.check()
 }
 
 async fn list(place: &Place) -> Result<(), Exception> {
@@ -99,16 +113,14 @@ async fn restore(parsed: &Parsed) -> Result<(), Exception> {
         factor.ok_or_else(|| terse(format!("{text} is no number of replicas")))
     });
     let wanted = Wanted {
-        topics: IncludeList::new(parsed.value("topics").unwrap_or(".*"))?,
-        is_whole: parsed.value("topics").is_none(),
+        topics: parsed.value("topics").map(IncludeList::new).transpose()?,
         replication_factor: factor.transpose()?,
+        keeps_retention: parsed.has("keep-retention"),
+        keys: encrypted::master_keys(parsed.value("encryption-keys"))?,
+        now: Clock::System.now(),
     };
     let place = Place::new(parsed.value("from").unwrap_or_default(), false)?;
-    let name = match parsed.value("backup") {
-        Some(name) => name.to_owned(),
-        None => place.backups().await?.pop().ok_or_else(|| terse("there is no backup"))?,
-    };
-    let manifest = place.manifest(&name).await?;
+    let manifest = place.manifest(parsed.value("backup")).await?;
     let mut cluster = tool::cluster_of(parsed, parsed.value("command-config"))?;
     let tell = |line: String| say(&format!("{line}\n"));
     restore::restore(&mut cluster, &place, &manifest, &wanted, tell).await

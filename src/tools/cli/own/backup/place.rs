@@ -7,7 +7,8 @@
 //! unfinished.json               the files of a backup that has failed: see `progress`
 //! ```
 //!
-//! The files of a backup are never changed once they are there. The list of names is written last.
+//! The files of a backup are never changed once they are there. The list of names is written last. Each
+//! file is read back before it counts as written.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -21,9 +22,12 @@ use crate::cli::complain;
 use crate::cli::options::Exception;
 use crate::cli::tool::terse;
 use crate::object_store::{Found, Patience, Store};
+use crate::together::together;
 
 /// The list of names.
 const LIST: &str = "backups.json";
+/// The number of files for which a bucket is asked at the same time.
+const ASKED_AT_ONCE: usize = 16;
 /// A backup may have run for hours, so it waits long. A store that has never answered probably has a wrong address.
 pub(super) const PATIENCE: Patience = Patience {
     total: Duration::from_secs(10 * 60),
@@ -55,14 +59,19 @@ impl Place {
         }
     }
 
-    /// Writes a file. It is there as a whole, or not at all.
+    /// Writes a file, and reads it back. It is there as a whole, or not at all.
     pub(super) async fn put(&self, name: &str, bytes: &[u8]) -> Result<(), Exception> {
         let bytes = Bytes::copy_from_slice(bytes);
         let written = match self {
-            Self::Directory(_, store) => store.put(name, bytes).await,
-            Self::Bucket(bucket) => bucket.put(name, bytes).await,
+            Self::Directory(_, store) => store.put(name, bytes.clone()).await,
+            Self::Bucket(bucket) => bucket.put(name, bytes.clone()).await,
         };
-        written.map_err(|why| terse(format!("{name} cannot be written: {why}")))
+        written.map_err(|why| terse(format!("{name} cannot be written: {why}")))?;
+        match self.get(name).await? {
+            Some(found) if bytes == found => Ok(()),
+            Some(_) => Err(terse(format!("{name} was written, but has other bytes now"))),
+            None => Err(terse(format!("{name} was written, but is not there"))),
+        }
     }
 
     /// A file's bytes; none if there is no such file.
@@ -85,9 +94,13 @@ impl Place {
         serde_json::from_slice(&bytes).map_err(|error| terse(format!("{LIST}: {error}")))
     }
 
-    /// The description of a backup.
-    pub(super) async fn manifest(&self, name: &str) -> Result<Manifest, Exception> {
-        let found = self.find(name).await?;
+    /// The description of a backup, or of the latest one.
+    pub(super) async fn manifest(&self, name: Option<&str>) -> Result<Manifest, Exception> {
+        let name = match name {
+            Some(name) => name.to_owned(),
+            None => self.backups().await?.pop().ok_or_else(|| terse("there is no backup"))?,
+        };
+        let found = self.find(&name).await?;
         found.ok_or_else(|| terse(format!("there is no backup {name}")))
     }
 
@@ -103,20 +116,24 @@ impl Place {
         Ok(Some(manifest))
     }
 
-    /// Whether some of a partition's files were deleted. The rules of a bucket delete the oldest first, so it is asked
-    /// for that one alone.
+    /// Whether some of a partition's files were deleted.
     pub(super) async fn lacks(&self, files: &[File]) -> Result<bool, Exception> {
-        let Some(oldest) = files.first() else { return Ok(false) };
         match self {
             Self::Directory(path, _) => Ok(!files.iter().all(|file| {
                 let found = std::fs::metadata(path.join(&file.name));
                 found.is_ok_and(|found| found.len() == file.bytes)
             })),
             Self::Bucket(bucket) => {
-                let is_there = bucket.has(&oldest.name).await;
-                let is_there = is_there
-                    .map_err(|why| terse(format!("{} cannot be read: {why}", oldest.name)))?;
-                Ok(!is_there)
+                for some in files.chunks(ASKED_AT_ONCE) {
+                    let answers = together(some.iter().map(|file| bucket.has(&file.name))).await;
+                    for (file, is_there) in some.iter().zip(answers) {
+                        let unread = |why| terse(format!("{} cannot be read: {why}", file.name));
+                        if !is_there.map_err(unread)? {
+                            return Ok(true);
+                        }
+                    }
+                }
+                Ok(false)
             }
         }
     }

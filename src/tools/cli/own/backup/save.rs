@@ -4,132 +4,110 @@
 //! may have a value whose deletion was compacted away in the meantime, and would bring it back.
 
 use std::collections::BTreeMap;
-use std::ops::ControlFlow;
 
-use super::leaders::{find_leader, is_led, lost, no_leader};
-use super::manifest::{Acl, FORMAT, File, Manifest, Partition, Position, Quota, Topic};
+use super::copying::Copier;
+use super::leaders::{is_led, no_leader};
+use super::limits;
+use super::manifest::{Acl, FORMAT, File, Manifest, Position, Quota, Topic};
 use super::place::Place;
 use super::progress::Progress;
-use crate::cli::clients::consumer::Chunk;
 use crate::cli::kafka::acls::describe_all;
 use crate::cli::kafka::groups::every_group;
 use crate::cli::options::Exception;
+use crate::cli::own::command::counted;
+use crate::cli::time;
 use crate::cli::tool::{IncludeList, exception_class, terse};
-use crate::client::offsets::{EARLIEST, LATEST, committed, is_remote, list_offsets};
+use crate::client::offsets::committed;
 use crate::client::{ClientError, Cluster};
+use crate::config::master_key;
+use crate::encryption::MasterKeys;
 use crate::error::ErrorCode;
-use crate::types::{LeaderEpoch, Millis, OFFSETS_TOPIC, Offset, TopicPartition, is_internal_topic};
+use crate::metadata::own_settings::ENCRYPTION_KEY;
+use crate::types::{Millis, OFFSETS_TOPIC, TopicPartition, is_internal_topic};
 use crate::wire::messages::describe_client_quotas::DescribeClientQuotasRequest;
-use crate::wire::messages::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
-use crate::wire::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
 use crate::wire::messages::metadata::MetadataResponseTopic;
-use crate::wire::records::{BatchBuilder, checksum};
 
-/// A file is finished when it has this size, in bytes.
-const FILE_BYTES: usize = 16 << 20;
 /// Its records are about topic ids that no other cluster has.
 const REMOTE_LOG_TOPIC: &str = "__remote_log_metadata";
-/// The size of a fetch, in bytes.
-const FETCH_BYTES: i32 = 8 << 20;
-/// The last version of Fetch that names topics.
-const NAMED_FETCH_MAX: i16 = 12;
-const READ_COMMITTED: i8 = 1;
-/// The number of topics in DescribeConfigs, and of a value that was set for a topic.
-const TOPIC: i8 = 2;
+/// The source of a value that was set for a topic, in DescribeConfigs.
 const SET_FOR_TOPIC: i8 = 1;
 
-/// Makes backup `name` of the topics in `topics`. `tell` receives a line for each topic. Returns the number of topics
-/// that cannot be read, too: the backup has the records that the one before has of them.
+/// The backup to make.
+pub(super) struct Order {
+    pub(super) name: String,
+    now: Millis,
+    topics: IncludeList,
+    /// Whether a person has chosen the topics.
+    is_chosen: bool,
+    /// The master keys for the files of encrypted topics.
+    keys: Option<MasterKeys>,
+}
+
+impl Order {
+    pub(super) fn new(
+        topics: Option<&str>,
+        keys: Option<MasterKeys>,
+        now: Millis,
+    ) -> Result<Self, Exception> {
+        let (name, topics) = (time::iso(now).replace([':', ','], "-"), topics.unwrap_or(".*"));
+        Ok(Self { name, now, topics: IncludeList::new(topics)?, is_chosen: topics != ".*", keys })
+    }
+}
+
+/// A backup that was made.
+pub(super) struct Saved {
+    pub(super) manifest: Manifest,
+    /// The number of topics that cannot be read. The backup has the records that the one before has of them.
+    unread: usize,
+}
+
+impl Saved {
+    /// Fails unless the backup has all topics.
+    pub(super) fn check(&self) -> Result<(), Exception> {
+        match self.unread {
+            0 => Ok(()),
+            n => Err(terse(format!("{} cannot be read; all else is saved", counted(n, "topic")))),
+        }
+    }
+}
+
+/// Makes a backup. `tell` receives a line for each topic, and one for all that is unusual.
 pub(super) async fn save(
     cluster: &mut Cluster,
     place: &Place,
-    backup: (&str, Millis),
-    topics: &IncludeList,
-    tell: impl FnMut(String),
-) -> Result<(Manifest, usize), Exception> {
-    let last = place.backups().await?.pop();
+    order: &Order,
+    tell: &mut dyn FnMut(String),
+) -> Result<Saved, Exception> {
+    let mut names = place.backups().await?;
+    if names.contains(&order.name) {
+        return Err(terse(format!(
+            "there is a backup {} already: is the clock right?",
+            order.name
+        )));
+    }
+    let last = names.pop();
     let previous = match &last {
         Some(name) => place.find(name).await?.unwrap_or_default(),
         None => Manifest::default(),
     };
-    let mut progress = Progress::read(place, last).await;
-    let saved = save_after((previous, &mut progress), cluster, place, backup, topics, tell).await;
+    let progress = Progress::read(place, last).await;
+    let mut saver = Saver { cluster, place, order, previous, progress, tell, unread: 0 };
+    let saved = saver.all().await;
     if saved.is_err() {
-        progress.keep(place).await;
+        saver.progress.keep(place).await;
     }
     saved
-}
-
-async fn save_after(
-    (previous, progress): (Manifest, &mut Progress),
-    cluster: &mut Cluster,
-    place: &Place,
-    (name, now): (&str, Millis),
-    topics: &IncludeList,
-    mut tell: impl FnMut(String),
-) -> Result<(Manifest, usize), Exception> {
-    // Offsets first: the records before them are there when these are read.
-    let mut without = await_coordinators(cluster).await.err();
-    let mut groups = groups(cluster, topics).await?;
-    if without.is_none() {
-        without = look_for_unlisted(cluster, &groups, &previous.groups).await.err();
-    }
-    let (mut saved, mut unread) = (Vec::new(), 0);
-    if let Some(error) = without {
-        unread += 1;
-        tell(format!("{OFFSETS_TOPIC} cannot be read: {error}"));
-        keep_unlisted(&mut groups, &previous.groups);
-    }
-    let answer = cluster.metadata(None, false).await?;
-    let mut saver = Saver { cluster, place, name, previous, progress };
-    for topic in answer.topics {
-        let name = topic.name.clone().unwrap_or_default();
-        if !is_internal_topic(&name) && name != REMOTE_LOG_TOPIC && topics.includes(&name)? {
-            // Each wait for a leader takes a minute, and a lost broker may have led hundreds of topics.
-            let is_hopeless = unread > 0 && !is_led(saver.cluster, &name).await?;
-            let read = match is_hopeless {
-                true => Err(no_leader().into()),
-                false => saver.topic(name.clone(), &topic).await,
-            };
-            let topic = match read {
-                Ok(topic) => topic,
-                // Somebody has deleted it in the meantime.
-                Err(_) if !saver.exists(&name).await? => continue,
-                Err(thrown) if is_unreadable(&thrown) => {
-                    unread += 1;
-                    tell(format!("{name} cannot be read: {}", thrown.message));
-                    match saver.previous.topic(&name, &topic.topic_id.to_string()) {
-                        Some(old) => old.clone(),
-                        None => continue,
-                    }
-                }
-                Err(thrown) => return Err(thrown),
-            };
-            let files: Vec<_> = topic.partitions.iter().flat_map(|one| &one.files).collect();
-            let bytes: u64 = files.iter().map(|file| file.bytes).sum();
-            tell(format!("{}: {} partitions, {bytes} bytes", topic.name, topic.partitions.len()));
-            saved.push(topic);
-        }
-    }
-    let cluster = saver.cluster;
-    let manifest = Manifest {
-        format: FORMAT,
-        taken_at_ms: now,
-        cluster_id: answer.cluster_id,
-        topics: saved,
-        groups,
-        acls: acls(cluster).await?,
-        quotas: quotas(cluster).await?,
-    };
-    place.add(name, &manifest).await?;
-    Ok((manifest, unread))
 }
 
 /// Whether an error concerns the records of one topic, such as a lost disk. It may last for weeks, in which the other
 /// topics need backups.
 fn is_unreadable(thrown: &Exception) -> bool {
-    let codes =
-        [ErrorCode::LeaderNotAvailable, ErrorCode::KafkaStorageError, ErrorCode::CorruptMessage];
+    let codes = [
+        ErrorCode::LeaderNotAvailable,
+        ErrorCode::ReplicaNotAvailable,
+        ErrorCode::KafkaStorageError,
+        ErrorCode::CorruptMessage,
+    ];
     codes.into_iter().any(|code| thrown.class == exception_class(code))
 }
 
@@ -193,273 +171,178 @@ async fn groups(cluster: &mut Cluster, topics: &IncludeList) -> Result<Groups, E
 struct Saver<'a> {
     cluster: &'a mut Cluster,
     place: &'a Place,
-    /// The backup's name.
-    name: &'a str,
+    order: &'a Order,
     previous: Manifest,
-    progress: &'a mut Progress,
+    progress: Progress,
+    tell: &'a mut dyn FnMut(String),
+    /// See [`Saved`].
+    unread: usize,
 }
 
 impl Saver<'_> {
+    async fn all(&mut self) -> Result<Saved, Exception> {
+        let (order, cluster) = (self.order, &mut *self.cluster);
+        // Offsets first: the records before them are there when these are read.
+        let mut without = await_coordinators(cluster).await.err();
+        let mut groups = groups(cluster, &order.topics).await?;
+        if without.is_none() {
+            without = look_for_unlisted(cluster, &groups, &self.previous.groups).await.err();
+        }
+        if let Some(error) = without {
+            self.unread += 1;
+            (self.tell)(format!("{OFFSETS_TOPIC} cannot be read: {error}"));
+            keep_unlisted(&mut groups, &self.previous.groups);
+        }
+        let (answer, mut topics) = (cluster.metadata(None, false).await?, Vec::new());
+        for topic in &answer.topics {
+            let name = topic.name.as_deref().unwrap_or_default();
+            if !is_internal_topic(name)
+                && name != REMOTE_LOG_TOPIC
+                && order.topics.includes(name)?
+            {
+                topics.extend(self.topic_or_previous(name, topic).await?);
+            }
+        }
+        if topics.is_empty() && order.is_chosen && self.unread == 0 {
+            return Err(terse("--topics names no topic that this user may describe"));
+        }
+        let is_encrypted = topics.iter().flat_map(Topic::files).any(|file| file.key.is_some());
+        let manifest = Manifest {
+            format: if is_encrypted { FORMAT } else { 1 },
+            taken_at_ms: order.now,
+            cluster_id: answer.cluster_id,
+            topics,
+            groups,
+            acls: acls(self.cluster).await?,
+            quotas: quotas(self.cluster).await?,
+        };
+        self.place.add(&order.name, &manifest).await?;
+        Ok(Saved { manifest, unread: self.unread })
+    }
+
+    /// Saves a topic. If it cannot be read, it stays as the backup before has it.
+    async fn topic_or_previous(
+        &mut self,
+        name: &str,
+        topic: &MetadataResponseTopic,
+    ) -> Result<Option<Topic>, Exception> {
+        // Each wait for a leader takes a minute, and a lost broker may have led hundreds of topics.
+        let read = match self.unread > 0 && !is_led(self.cluster, name).await? {
+            true => Err(no_leader().into()),
+            false => self.topic(name, topic).await,
+        };
+        let present = self.cluster.metadata(Some(&[name.to_owned()]), false).await?.topics.pop();
+        let present =
+            present.filter(|it| it.error_code != ErrorCode::UnknownTopicOrPartition.code());
+        let saved = match (read, present) {
+            // Requests name the topic, so its files may have records of both.
+            (_, Some(present)) if present.error_code == 0 && present.topic_id != topic.topic_id => {
+                return Err(terse(format!(
+                    "{name} was made again during the backup: run it again"
+                )));
+            }
+            (Ok(saved), _) => saved,
+            (Err(_), None) => {
+                (self.tell)(format!("{name} was deleted during the backup"));
+                return Ok(None);
+            }
+            (Err(thrown), _) if is_unreadable(&thrown) => {
+                self.unread += 1;
+                (self.tell)(format!("{name} cannot be read: {}", thrown.message));
+                let old = self.previous.topic(name, &topic.topic_id.to_string());
+                let Some(old) = old else { return Ok(None) };
+                old.clone()
+            }
+            (Err(thrown), _) => return Err(thrown),
+        };
+        let bytes: u64 = saved.files().map(|file| file.bytes).sum();
+        (self.tell)(format!("{name}: {} partitions, {bytes} bytes", saved.partitions.len()));
+        Ok(Some(saved))
+    }
+
     async fn topic(
         &mut self,
-        name: String,
+        name: &str,
         topic: &MetadataResponseTopic,
     ) -> Result<Topic, Exception> {
-        ClientError::check(topic.error_code, None)?;
-        let replicas =
-            topic.partitions.first().map_or(1, |partition| partition.replica_nodes.len());
-        let mut saved = Topic {
-            configs: configs(self.cluster, &name).await?,
-            id: topic.topic_id.to_string(),
-            replication_factor: i16::try_from(replicas).unwrap_or(i16::MAX),
-            name,
-            partitions: Vec::new(),
-        };
-        let is_shared = !saved.is_compacted() && !topic.topic_id.is_zero();
-        let known = match is_shared {
-            true => self.previous.partitions(&saved.name, &saved.id).to_vec(),
-            false => Vec::new(),
-        };
-        let mut known = known.into_iter();
-        let mut partitions: Vec<_> =
-            topic.partitions.iter().map(|partition| partition.partition_index).collect();
-        partitions.sort_unstable();
-        for partition in partitions {
-            let at = TopicPartition::new(saved.name.clone(), partition);
+        let mut saved = described(self.cluster, name, topic).await?;
+        let (is_compacted, own_key) = (saved.is_compacted(), saved.master_key().map(str::to_owned));
+        let master = self.order.keys.as_ref().zip(own_key.as_deref());
+        let before = self.previous.topic(name, &saved.id);
+        let was_encrypted = before.is_some_and(|it| it.files().any(|file| file.key.is_some()));
+        if was_encrypted && own_key.is_some() && master.is_none() {
+            return Err(terse(format!(
+                "the backups of {name} are encrypted: give --encryption-keys"
+            )));
+        }
+        if self.previous.topics.iter().any(|old| old.name == name && old.id != saved.id) {
+            (self.tell)(format!(
+                "{name} was made again: only earlier backups have its old records"
+            ));
+        }
+        let is_shared = !is_compacted && !topic.topic_id.is_zero();
+        let known = if is_shared { self.previous.partitions(name, &saved.id) } else { &[] };
+        for (partition, index) in (0..).zip(0..topic.partitions.len()) {
             let folder = format!("{}/{partition}", saved.id);
             if !is_shared {
                 self.progress.forget(&folder);
             }
-            let known = known.next().unwrap_or_default().files;
-            let files = self.progress.files(&folder).unwrap_or(known);
-            saved.partitions.push(self.partition(&at, &folder, files, is_shared).await?);
+            let known = known.get(index);
+            let files = self.progress.files(&folder).or_else(|| Some(known?.files.clone()));
+            let is_usable = |file: &File| {
+                let key = file.key.as_ref().map(|key| key.master.as_str());
+                key == master.map(|(_, name)| name) && !saved.may_have_holes(file)
+            };
+            let files = files.filter(|files| files.iter().all(is_usable)).unwrap_or_default();
+            let copier = Copier {
+                cluster: self.cluster,
+                place: self.place,
+                at: &TopicPartition::new(name, partition),
+                folder: &folder,
+                backup: &self.order.name,
+                progress: is_shared.then_some(&mut self.progress),
+                is_compacted,
+                master,
+                tell: self.tell,
+            };
+            let copied = copier.copy(files, known.map(|known| known.end)).await?;
+            saved.partitions.push(copied);
         }
         Ok(saved)
     }
-
-    async fn exists(&mut self, topic: &str) -> Result<bool, ClientError> {
-        let answer = self.cluster.metadata(Some(&[topic.to_owned()]), false).await?;
-        let gone = ErrorCode::UnknownTopicOrPartition.code();
-        Ok(answer.topics.iter().all(|topic| topic.error_code != gone))
-    }
-
-    /// Adds the new records to `files`. `is_shared` says whether a later backup may take them up.
-    async fn partition(
-        &mut self,
-        at: &TopicPartition,
-        folder: &str,
-        mut files: Vec<File>,
-        is_shared: bool,
-    ) -> Result<Partition, Exception> {
-        let start = self.offset(at, EARLIEST).await?;
-        let end = self.offset(at, LATEST).await?;
-        files.retain(|file| file.until > start);
-        // An unclean election has cut the log: nobody knows what else it has changed.
-        if let Some(last) = files.last()
-            && (last.until > end || !self.has_last_of(at, last).await?)
-        {
-            files.clear();
-        }
-        if self.place.lacks(&files).await? {
-            files.clear();
-        }
-        let mut next = files.last().map_or(start, |last| last.until);
-        let mut pending = Pending::default();
-        let mut from = next;
-        while next < end {
-            match fetch(self.cluster, at, next).await {
-                Ok(chunk) => {
-                    let before = std::mem::replace(&mut next, pending.take(&chunk, end)?);
-                    if next == before && self.offset(at, LATEST).await? < end {
-                        return Err(has_lost(at));
-                    }
-                }
-                Err(error) if is_out_of_range(&error) => {
-                    next = next_after_gap(at, next, self.offset(at, EARLIEST).await?)?;
-                }
-                Err(error) => return Err(error.into()),
-            }
-            let bytes = &pending.bytes;
-            if bytes.len() >= FILE_BYTES || next >= end && !bytes.is_empty() {
-                let name = format!("records/{folder}/{from:020}.{}.log", self.name);
-                self.place.put(&name, bytes).await?;
-                let (bytes, crc) = (bytes.len() as u64, checksum(bytes));
-                let Pending { last, epoch, .. } = std::mem::take(&mut pending);
-                files.push(File { name, until: next.min(end), last, epoch, bytes, crc });
-                if is_shared {
-                    self.progress.add(self.place, folder, &files).await;
-                }
-                from = next;
-            }
-        }
-        Ok(Partition { start, end, files })
-    }
-
-    /// Whether the partition still has the last record of `file`, from the same leader.
-    async fn has_last_of(&mut self, at: &TopicPartition, file: &File) -> Result<bool, ClientError> {
-        let chunk = match fetch(self.cluster, at, file.last).await {
-            Err(error) if is_out_of_range(&error) => return Ok(false),
-            fetched => fetched?,
-        };
-        let mut is_there = false;
-        chunk.records(|header, record| {
-            is_there = (record.offset, header.partition_leader_epoch) == (file.last, file.epoch);
-            ControlFlow::Break(())
-        })?;
-        Ok(is_there)
-    }
-
-    /// The beginning or the committed end of a partition.
-    async fn offset(&mut self, at: &TopicPartition, time: Millis) -> Result<Offset, ClientError> {
-        let times = BTreeMap::from([(at.clone(), time)]);
-        let found = self.cluster.retry(async |cluster| {
-            find_leader(cluster, at).await?;
-            let mut found = list_offsets(cluster, &times, READ_COMMITTED).await?;
-            let offset = found.remove(at).unwrap_or_else(|| Err(no_leader()));
-            if offset.is_err() {
-                cluster.forget_leader(at);
-            }
-            offset
-        });
-        found.await
-    }
 }
 
-/// The error for a partition whose log was cut by an unclean election.
-fn has_lost(at: &TopicPartition) -> Exception {
-    terse(format!("{at} has lost records during the backup: run it again"))
-}
-
-/// The offset to go on from if there is no record at `next`, and the partition begins at `first`.
-fn next_after_gap(at: &TopicPartition, next: Offset, first: Offset) -> Result<Offset, Exception> {
-    // Retention was faster, or the log ends before `next`.
-    if first > next { Ok(first) } else { Err(has_lost(at)) }
-}
-
-fn is_out_of_range(error: &ClientError) -> bool {
-    matches!(error, ClientError::Api(error) if error.code == ErrorCode::OffsetOutOfRange)
-}
-
-async fn fetch(
+/// A topic with its settings, and without partitions.
+async fn described(
     cluster: &mut Cluster,
-    at: &TopicPartition,
-    from: Offset,
-) -> Result<Chunk, ClientError> {
-    cluster
-        .retry(async |cluster| {
-            let fetched = fetch_once(cluster, at, from).await;
-            if fetched.is_err() {
-                cluster.forget_leader(at);
-            }
-            fetched.map_err(lost)
-        })
-        .await
-}
-
-async fn fetch_once(
-    cluster: &mut Cluster,
-    at: &TopicPartition,
-    from: Offset,
-) -> Result<Chunk, ClientError> {
-    let leader = find_leader(cluster, at).await?;
-    let partition = FetchPartition {
-        partition: at.partition,
-        fetch_offset: from,
-        partition_max_bytes: FETCH_BYTES,
-        ..Default::default()
+    name: &str,
+    topic: &MetadataResponseTopic,
+) -> Result<Topic, ClientError> {
+    ClientError::check(topic.error_code, None)?;
+    // A partition that moves has more.
+    let replicas = topic.partitions.iter().map(|partition| partition.replica_nodes.len()).min();
+    let mut saved = Topic {
+        name: name.to_owned(),
+        id: topic.topic_id.to_string(),
+        replication_factor: i16::try_from(replicas.unwrap_or(1)).unwrap_or(i16::MAX),
+        ..Topic::default()
     };
-    let topic =
-        FetchTopic { topic: at.topic.clone(), partitions: vec![partition], ..Default::default() };
-    let request = FetchRequest {
-        max_wait_ms: 500,
-        min_bytes: 1,
-        max_bytes: FETCH_BYTES,
-        isolation_level: READ_COMMITTED,
-        topics: vec![topic],
-        ..Default::default()
-    };
-    let connection = cluster.node(leader).await?;
-    let version = connection.version_up_to::<FetchRequest>(NAMED_FETCH_MAX)?;
-    let answer = connection.send(&request, version).await?;
-    ClientError::check(answer.error_code, None)?;
-    let found = answer.responses.into_iter().flat_map(|topic| topic.partitions).next();
-    let found: PartitionData =
-        found.ok_or_else(|| ClientError::Protocol("a fetch without its partition".to_owned()))?;
-    ClientError::check(found.error_code, None)?;
-    let records = found.records.unwrap_or_default();
-    // A log may end in offsets without records, which no batch leads over.
-    let is_gap = records.is_empty() && answer.throttle_time_ms == 0;
-    if is_gap && is_remote(&connection, at, from).await? {
-        // Remote storage has not answered yet, or a quota holds the records back.
-        return Err(ClientError::Api(ErrorCode::ReplicaNotAvailable.into()));
-    }
-    let from = if is_gap { from.max(found.last_stable_offset) } else { from };
-    let chunk = Chunk::new(at.clone(), from, records);
-    Ok(chunk.without(found.aborted_transactions))
-}
-
-/// The batches of the next file.
-#[derive(Default)]
-struct Pending {
-    bytes: Vec<u8>,
-    /// The offset of the last record, and the epoch of its leader.
-    last: Offset,
-    epoch: LeaderEpoch,
-}
-
-impl Pending {
-    /// Adds the committed records of `chunk` before `end`, in batches like theirs but without producers: nobody needs
-    /// their numbers again. Returns the offset to go on from.
-    fn take(&mut self, chunk: &Chunk, end: Offset) -> Result<Offset, ClientError> {
-        let mut current: Option<(Offset, BatchBuilder)> = None;
-        let next = chunk.records(|header, record| {
-            if record.offset >= end {
-                return ControlFlow::Break(());
-            }
-            if current.as_ref().is_none_or(|(base, _)| *base != header.base_offset) {
-                let codec = header.codec().unwrap_or_default();
-                let builder = BatchBuilder::new().base_offset(record.offset).compression(codec);
-                if let Some((_, finished)) = current.replace((header.base_offset, builder)) {
-                    self.bytes.extend_from_slice(&finished.build());
-                }
-            }
-            if let Some((_, builder)) = &mut current {
-                builder.append_record(record);
-            }
-            (self.last, self.epoch) = (record.offset, header.partition_leader_epoch);
-            ControlFlow::Continue(())
-        })?;
-        if let Some((_, last)) = current {
-            self.bytes.extend_from_slice(&last.build());
-        }
-        Ok(next)
-    }
-}
-
-async fn configs(
-    cluster: &mut Cluster,
-    topic: &str,
-) -> Result<BTreeMap<String, String>, ClientError> {
-    let resource = DescribeConfigsResource {
-        resource_type: TOPIC,
-        resource_name: topic.to_owned(),
-        configuration_keys: None,
-        ..Default::default()
-    };
-    let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
-    let mut configs = BTreeMap::new();
-    for result in cluster.ask(&request).await?.results {
-        ClientError::check(result.error_code, result.error_message)?;
-        for config in result.configs {
-            // A topic is compacted by the brokers' default, too.
-            if (config.config_source == SET_FOR_TOPIC || config.name == "cleanup.policy")
-                && let Some(value) = config.value
-            {
-                configs.insert(config.name, value);
-            }
+    let mut request = limits::describe(name);
+    let mut configs = limits::described(cluster.ask(&request).await?)?;
+    // A key that is not the topic's own setting is shown only to those who name it.
+    request.resources[0].configuration_keys = Some(vec![ENCRYPTION_KEY.to_owned()]);
+    configs.extend(limits::described(cluster.ask(&request).await?)?);
+    for config in configs {
+        let Some(value) = config.value else { continue };
+        // A topic is compacted or encrypted by the brokers' default, too.
+        let is_key = config.name == ENCRYPTION_KEY && master_key(&value).is_some();
+        if config.config_source == SET_FOR_TOPIC || config.name == "cleanup.policy" || is_key {
+            saved.configs.insert(config.name, value);
+        } else if limits::INHERITED.contains(&config.name.as_str()) {
+            saved.inherited.insert(config.name, value);
         }
     }
-    Ok(configs)
+    Ok(saved)
 }
 
 async fn acls(cluster: &mut Cluster) -> Result<Vec<Acl>, ClientError> {
@@ -507,14 +390,12 @@ mod tests {
     use super::*;
     use crate::client::{Settings, testing};
     use crate::wire::api_key::ApiKey;
-    use crate::wire::messages::fetch::AbortedTransaction;
     use crate::wire::messages::find_coordinator::{
         FindCoordinatorRequest, FindCoordinatorResponse,
     };
     use crate::wire::messages::metadata::{
         MetadataRequest, MetadataResponse, MetadataResponsePartition,
     };
-    use crate::wire::records::split;
 
     #[tokio::test]
     async fn groups_without_a_coordinator_stay_in_the_backup() {
@@ -561,37 +442,5 @@ mod tests {
         assert!(is_unreadable(&lost.into()));
         assert!(!is_unreadable(&terse("the disk of the backups is full")));
         assert!(!is_unreadable(&ClientError::Timeout("no node answers".to_owned()).into()));
-    }
-
-    #[test]
-    fn records_that_are_gone_are_retention_or_a_loss() {
-        let at = TopicPartition::new("t", 0);
-        assert_eq!(next_after_gap(&at, 5, 9), Ok(9));
-        let lost = next_after_gap(&at, 5, 0).expect_err("there was a record at 5");
-        assert!(lost.message.contains("has lost records"), "{lost:?}");
-    }
-
-    #[test]
-    fn records_keep_their_offsets_and_lose_their_producers() {
-        let batch = |offset, producer, values: &[&str]| {
-            let mut builder = BatchBuilder::new().base_offset(offset).producer(producer, 0, 0);
-            builder = builder.transactional(true);
-            for value in values {
-                builder.append(7, None, Some(value.as_bytes()));
-            }
-            builder.build()
-        };
-        let bytes = [batch(0, 1, &["aborted"]), batch(1, 2, &["a", "b"]), batch(3, 2, &["c"])];
-        let aborted = AbortedTransaction { producer_id: 1, first_offset: 0, ..Default::default() };
-        let chunk = Chunk::new(TopicPartition::new("t", 0), 0, bytes.concat().into());
-        let chunk = chunk.without(Some(vec![aborted]));
-        let mut pending = Pending::default();
-        assert_eq!(pending.take(&chunk, 3).ok(), Some(4));
-        let batches: Vec<_> =
-            split(&pending.bytes).map(|batch| *batch.expect("it is valid").header()).collect();
-        assert_eq!(batches.len(), 1, "the last one lies behind the end");
-        assert_eq!((batches[0].base_offset, batches[0].records_count), (1, 2));
-        assert_eq!(pending.last, 2);
-        assert!(!batches[0].has_producer_id() && !batches[0].is_transactional());
     }
 }

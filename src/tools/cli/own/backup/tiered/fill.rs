@@ -4,13 +4,14 @@
 //! again, and a client that has seen a higher epoch takes the cluster's metadata for stale.
 
 use std::io;
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
 
 use super::failed;
 use super::plan::{Part, missing};
+use super::proof::scan;
 use super::survey::{Survey, batches, is_damage, name};
 use crate::archive::{Archive, Error, SegmentKey};
 use crate::cli::own::command::Failure;
@@ -117,7 +118,8 @@ impl<'a> Target<'a> {
         let Survey { keys, mut plan, has_damage, .. } = survey;
         let (new, now) = (aside.join(names::partition(self.at)), Clock::System.now());
         let log = self.open(&new, plan.start, now)?;
-        let (mut writer, mut is_whole) = (Writer { log, next: plan.start, now }, !has_damage);
+        let (mut writer, mut is_whole) =
+            (Writer { log, next: plan.start, batches: 0, now }, !has_damage);
         let end = plan.ends.iter().copied().max().unwrap_or(0);
         while let Some(part) = plan.part_at(writer.next) {
             if part.offsets.start > writer.next {
@@ -164,6 +166,8 @@ struct Writer {
     log: Log,
     /// The offset at which the records go on.
     next: Offset,
+    /// The number of batches in the log.
+    batches: u64,
     now: Millis,
 }
 
@@ -203,6 +207,7 @@ impl Writer {
                     let at = taken.len();
                     taken.extend_from_slice(batch.bytes());
                     taken[at..][EPOCH].fill(0);
+                    self.batches += 1;
                 }
                 self.next = self.next.max(least.min(part.offsets.end));
             }
@@ -243,6 +248,7 @@ impl Writer {
             let marker = EndTxnMarker { coordinator_epoch: 0 }.encode();
             builder.append(time, Some(&ControlType::Abort.key()), Some(&marker));
             self.log.append_as_follower(&builder.build(), NONE, self.now).map_err(failed)?;
+            self.batches += 1;
             tell(format!(
                 "the transaction from offset {first} on is aborted at {offset}: its end is not known"
             ));
@@ -250,12 +256,23 @@ impl Writer {
         Ok(())
     }
 
-    /// Syncs the log, and has it forget its producers: another cluster gives their ids to others.
+    /// Syncs the log, reads it back, and has it forget its producers: another cluster gives their ids to others.
     fn finish(mut self, dir: &Path, tell: Tell<'_>) -> Result<(), Failure> {
         self.abort_transactions(Offset::MAX, tell)?;
         self.log.roll(None, self.now).and_then(|()| self.log.close(self.now)).map_err(failed)?;
         let last = dir.join(names::file(self.log.log_end_offset(), names::SNAPSHOT));
         drop(self.log);
+        let mut found = 0;
+        scan(dir, 0, |_| {
+            found += 1;
+            ControlFlow::Continue(())
+        })?;
+        if found != self.batches {
+            let (dir, written) = (dir.display(), self.batches);
+            return Err(Failure::new(format!(
+                "{dir} has {found} of the {written} batches written"
+            )));
+        }
         for entry in Disk.list(dir).map_err(about(dir))? {
             if entry.name.ends_with(names::SNAPSHOT) {
                 Disk.remove(&dir.join(entry.name)).map_err(about(dir))?;

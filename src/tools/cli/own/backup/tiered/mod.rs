@@ -3,7 +3,8 @@
 //! No request of Kafka's protocol writes a record at a given offset. So the topics are made in the running cluster, and
 //! their empty partitions are then filled on the disk of a stopped broker.
 //!
-//! `survey` reads the facts of the copies, `plan` chooses among them, and `fill` writes a log.
+//! `survey` reads the facts of the copies, `plan` chooses among them, `fill` writes a log, and `proof`
+//! checks it.
 //!
 //! Invariants:
 //! * Nothing in the bucket changes, and no partition that has ever had a record.
@@ -12,6 +13,7 @@
 
 mod fill;
 mod plan;
+mod proof;
 mod survey;
 #[cfg(test)]
 mod tests;
@@ -26,6 +28,7 @@ use super::restore::create;
 use crate::archive::{self, Archive, Settings, Surroundings};
 use crate::cli::argparse::{Parsed, Program};
 use crate::cli::own::command::{self, FAILED, Failure, counted};
+use crate::cli::own::takeover::check::stored_metadata;
 use crate::cli::tool::{self, IncludeList};
 use crate::cli::{complain, say, time};
 use crate::client::Cluster;
@@ -85,6 +88,10 @@ pub(super) fn run(args: &[String]) -> i32 {
             return list(&archive, &topics, newest_bytes).await.map(|()| 0);
         }
         let (chosen, mut is_whole) = choose(topics, parsed.values("topic-id"))?;
+        if parsed.has("verify") {
+            is_whole &= verify(parsed, &archive, &chosen, newest_bytes).await?;
+            return Ok(if is_whole { 0 } else { FAILED });
+        }
         let named = parsed.value("encryption-key");
         let key = key_for_records(named, &settings, archive.is_encrypted())?;
         if parsed.has("bootstrap-server") {
@@ -259,7 +266,7 @@ async fn make(cluster: &mut Cluster, chosen: &Chosen, key: Option<&str>) -> Resu
     if !brokers.is_empty() {
         tell(format!(
             "Let nobody write to them yet. On each of the brokers {}: stop it, run this command without \
-             --bootstrap-server, and start it again.",
+             --bootstrap-server, and start it again. At last run it with --bootstrap-server and --verify.",
             command::list(brokers)
         ));
     }
@@ -304,13 +311,76 @@ async fn fill_node(
                 let survey = Survey::read(archive, &at, *id, newest_bytes).await?;
                 is_whole &= target.fill(archive, survey, &tell).await?;
             }
-            Err(why) => tell(format!("left as it is: {why}")),
+            Err(why) => {
+                let survey = Survey::read(archive, &at, *id, newest_bytes).await?;
+                let is_filled = proof::is_filled(archive, &survey, &dir.path).await?;
+                let has = if is_filled { "has" } else { "lacks" };
+                tell(format!("left as it is: {why}. It {has} the records of its copies"));
+                is_whole &= is_filled;
+            }
         }
     }
-    match count {
-        0 => Err(Failure::new(
-            "this node has no partition of these topics: make them first, with --bootstrap-server",
-        )),
-        _ => Ok(is_whole),
+    if count == 0 {
+        let dir = settings.get("metadata.log.dir").map(|dir| PathBuf::from(dir.trim()));
+        check_nothing_is_due(
+            dir.or(dirs.into_iter().next()).unwrap_or_default(),
+            chosen,
+            settings,
+        )?;
     }
+    Ok(is_whole)
+}
+
+/// For a node without a partition of the topics: fails unless its metadata in `dir` has them on other brokers.
+fn check_nothing_is_due(
+    dir: PathBuf,
+    chosen: &Chosen,
+    settings: &BTreeMap<String, String>,
+) -> Result<(), Failure> {
+    let image = stored_metadata(&dir).map_err(failed)?.image;
+    let id = settings.get("node.id").or_else(|| settings.get("broker.id"));
+    let id = id.and_then(|id| id.trim().parse().ok());
+    for name in chosen.keys() {
+        let Some(topic) = image.topics.by_name(name) else {
+            return Err(Failure::new(format!(
+                "this node does not know the topic {name}: make it first, with --bootstrap-server, while the node runs"
+            )));
+        };
+        let mut partitions = (0..).map_while(|index| topic.partition(index));
+        if partitions.any(|partition| id.is_some_and(|id| partition.replicas.contains(&id))) {
+            return Err(Failure::new(format!(
+                "this node has a partition of {name}, but not in log.dirs"
+            )));
+        }
+    }
+    tell("nothing to do: the partitions of these topics are on other brokers".to_owned());
+    Ok(())
+}
+
+/// Whether the running cluster serves the records of all copies.
+async fn verify(
+    parsed: &Parsed,
+    archive: &Archive,
+    chosen: &Chosen,
+    newest_bytes: Option<u64>,
+) -> Result<bool, Failure> {
+    if !parsed.has("bootstrap-server") {
+        return Err(Failure::misread("--verify needs --bootstrap-server"));
+    }
+    let mut cluster = tool::cluster_of(parsed, parsed.value("command-config"))?;
+    let mut is_whole = true;
+    for (name, (id, partitions)) in chosen {
+        cluster.metadata(Some(std::slice::from_ref(name)), false).await?;
+        for partition in partitions {
+            let at = TopicPartition::new(name.clone(), *partition);
+            let survey = Survey::read(archive, &at, *id, newest_bytes).await?;
+            let problem = match cluster.has(&at) {
+                true => proof::problem_in_cluster(&mut cluster, &at, archive, &survey).await?,
+                false => Some("the cluster has no such partition".to_owned()),
+            };
+            is_whole &= problem.is_none();
+            tell(format!("{at}: {}", problem.as_deref().unwrap_or("it serves its copies")));
+        }
+    }
+    Ok(is_whole)
 }

@@ -33,6 +33,8 @@ use crate::metadata::features::MetadataVersion;
 use judge::time::Estimate;
 use look::cluster::{Facts, TOPIC_SETTINGS};
 use look::disks::Dir;
+pub(in crate::cli::own) use look::disks::segments;
+pub(in crate::cli::own) use look::metadata::read as stored_metadata;
 use look::process::Process;
 use look::user::User;
 use report::{Findings, Level, Report};

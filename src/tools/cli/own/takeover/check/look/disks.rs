@@ -133,7 +133,7 @@ impl Dir {
 }
 
 /// The first offset and the size of each segment in a partition's directory, the oldest first.
-pub(super) fn segments(dir: &Path) -> io::Result<Vec<(Offset, u64)>> {
+pub(crate) fn segments(dir: &Path) -> io::Result<Vec<(Offset, u64)>> {
     let segment =
         |name: &str| Some((names::offset(name, names::LOG)?, Disk.len(&dir.join(name)).ok()?));
     let mut all: Vec<_> = Disk.list(dir)?.iter().filter_map(|entry| segment(&entry.name)).collect();
