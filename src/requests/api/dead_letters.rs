@@ -3,6 +3,8 @@
 //! The queue is a topic that the group names (`errors.deadletterqueue.topic.name`) and that allows it
 //! (`errors.deadletterqueue.group.enable`). A record of partition n goes to partition n of the queue, or to n modulo
 //! the number of its partitions.
+//!
+//! Keys and values of an encrypted topic never go to a queue that is not encrypted: its letters have headers alone.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -12,12 +14,16 @@ use bytes::Bytes;
 
 use super::auto_create::wait_until_known;
 use super::context::Context;
-use crate::config::{Config, LogConfig};
+use crate::config::{Config, LogConfig, master_key};
 use crate::controller::internal_topics::new_topic;
 use crate::coordinator::peers::Peers;
 use crate::error::ErrorCode;
+use crate::log::view::RecordsSlice;
+use crate::logging::Seldom;
 use crate::metadata::Image;
 use crate::metadata::configs::ResourceType;
+use crate::metadata::own_settings::{ENCRYPTION_KEY, former_master_key};
+use crate::partition::replica::Replica;
 use crate::remote_read::Remote;
 use crate::share_partition::registry::{
     DEAD_LETTER_TOPIC, DeadLetters, GivenUp, Original, WriteLetters,
@@ -43,12 +49,26 @@ const CREATE: (i16, i64) = (7, 5_000);
 /// The most bytes of original records that are read at once.
 const READ_BYTES: usize = 1 << 20;
 
+static UNREAD: Seldom = Seldom::new();
+static WITHHELD: Seldom = Seldom::new();
+
+/// The keys and values of some records.
+#[derive(Default)]
+struct Originals {
+    records: BTreeMap<Offset, Original>,
+    /// The last record that was looked for.
+    last: Offset,
+    /// Whether they need an encrypted queue.
+    are_encrypted: bool,
+}
+
 /// The place of letters.
 struct Queue {
     topic: String,
     place: TopicIdPartition,
     leader: NodeId,
     bytes_max: usize,
+    is_encrypted: bool,
 }
 
 /// The function by which share partitions write dead letters. It is a part of `context`.
@@ -64,11 +84,13 @@ async fn write(
 ) -> Result<(), ErrorCode> {
     let context = context.upgrade().ok_or(ErrorCode::UnknownServerError)?;
     let (mut from, mut result) = (0, Ok(()));
+    // For all of these letters together: a store that is away must not hold the group up for long.
+    let mut pauses = (0..ATTEMPTS - 1).map(|attempt| PAUSE * (1 << attempt));
     while let Some(GivenUp { first: next, .. }) = letters.next(from) {
-        let (originals, last) = originals(&context, &letters, next).await;
+        let originals = originals(&context, &letters, next, &mut pauses).await;
         let mut pause = PAUSE;
         for attempt in 1.. {
-            match send(&context, &peers, &letters, (next, last), &originals).await {
+            match send(&context, &peers, &letters, next, &originals).await {
                 Ok(behind) => {
                     from = behind;
                     break;
@@ -87,16 +109,27 @@ async fn write(
     result
 }
 
-/// Sends one batch of letters, for records within `range`. Returns the offset from which the next letters are.
+/// Sends one batch of letters, for records from `from` on. Returns the offset from which the next letters are.
 async fn send(
     context: &Context,
     peers: &Peers,
     letters: &DeadLetters,
-    range: (Offset, Offset),
-    originals: &BTreeMap<Offset, Original>,
+    from: Offset,
+    originals: &Originals,
 ) -> Result<Offset, ErrorCode> {
     let queue = queue(context, letters).await?;
-    let (records, next) = letters.batch(range, originals, context.clock.now(), queue.bytes_max);
+    let (mut copied, none) = (&originals.records, BTreeMap::new());
+    if originals.are_encrypted && !queue.is_encrypted {
+        if WITHHELD.passes() {
+            tracing::warn!(
+                group = %letters.group, partition = %letters.name, queue = queue.topic,
+                "dead letters have no keys and values: the topic is encrypted, and the queue is not. Set its encryption.key"
+            );
+        }
+        copied = &none;
+    }
+    let (range, now) = ((from, originals.last), context.clock.now());
+    let (records, next) = letters.batch(range, copied, now, queue.bytes_max);
     let header = BatchHeader::parse(&records).ok().flatten();
     let count = header.map_or(0, |header| u64::try_from(header.records_count).unwrap_or(0));
     let partition = PartitionProduceData {
@@ -148,7 +181,11 @@ async fn queue(context: &Context, letters: &DeadLetters) -> Result<Queue, ErrorC
         return Err(ErrorCode::InvalidConfig);
     }
     let mut wanted = new_topic(&config, &topic);
-    for (name, value) in [(ALLOWED, "true"), ("message.timestamp.type", "CreateTime")] {
+    let source = context.partitions.get(&letters.id);
+    let key = source.and_then(|replica| replica.settings().log.encryption_key.clone());
+    let settings = [(ALLOWED, "true"), ("message.timestamp.type", "CreateTime")];
+    for (name, value) in settings.into_iter().chain(key.as_deref().map(|key| (ENCRYPTION_KEY, key)))
+    {
         let value = Some(value.to_owned());
         let setting = CreatableTopicConfig { name: name.to_owned(), value, ..Default::default() };
         wanted.configs.push(setting);
@@ -179,7 +216,10 @@ fn find(
     let count = i32::try_from(found.partitions.len()).unwrap_or(i32::MAX).max(1);
     let partition = letters.id.partition % count;
     let leader = found.partition(partition).and_then(|registration| registration.leader());
+    let former = former_master_key(image, topic).and_then(master_key);
     Ok(Some(Queue {
+        is_encrypted: settings.encryption_key.is_some()
+            || former.is_some() && !settings.encryption_off,
         topic: topic.to_owned(),
         place: TopicIdPartition { topic_id: found.id, partition },
         leader: leader.ok_or(ErrorCode::LeaderNotAvailable)?,
@@ -187,42 +227,75 @@ fn find(
     }))
 }
 
-/// The keys and values of records from `from` on, if the group asks for them, and the last record that was looked for.
-/// Records that cannot be read are left out: their letters have headers alone.
+/// The keys and values of records from `from` on, if the group asks for them. Records that cannot be read are left out:
+/// their letters have headers alone. A store gets another attempt after each of the `pauses`.
 async fn originals(
     context: &Context,
     letters: &DeadLetters,
     from: Offset,
-) -> (BTreeMap<Offset, Original>, Offset) {
+    pauses: &mut impl Iterator<Item = Duration>,
+) -> Originals {
+    let none_up_to =
+        |last: Option<Offset>| Originals { last: last.unwrap_or(from), ..Default::default() };
     let copies = group_setting(&context.image(), letters, COPIES)
         .is_some_and(|copies| copies.eq_ignore_ascii_case("true"));
     let Some(replica) = context.partitions.get(&letters.id).filter(|_| copies) else {
-        return (BTreeMap::new(), letters.given_up.last().map_or(from, |some| some.last));
+        return none_up_to(letters.given_up.last().map(|some| some.last));
     };
-    let nothing = (BTreeMap::new(), letters.next(from).map_or(from, |some| some.last));
-    let Ok(view) = replica.view().await else { return nothing };
+    loop {
+        if let Some(originals) = read(context, &replica, letters, from).await {
+            return originals;
+        }
+        let is_there = replica.open_view().is_some_and(|view| from >= view.log_start_offset());
+        let may_pass = is_there && (replica.is_diskless() || replica.is_tiered());
+        let Some(pause) = may_pass.then(|| pauses.next()).flatten() else { break };
+        tokio::time::sleep(pause).await;
+    }
+    if UNREAD.passes() {
+        tracing::warn!(
+            group = %letters.group, partition = %letters.name, offset = from,
+            "dead letters have no keys and values: the records cannot be read"
+        );
+    }
+    none_up_to(letters.next(from).map(|some| some.last))
+}
+
+/// One attempt to read them.
+async fn read(
+    context: &Context,
+    replica: &Arc<Replica>,
+    letters: &DeadLetters,
+    from: Offset,
+) -> Option<Originals> {
+    let view = replica.view().await.ok()?;
     let (wanted, end) = (letters.clone(), view.high_watermark());
-    let copied = match Remote::new(&context.partitions, &replica, &view) {
+    let copied = match Remote::new(&context.partitions, replica, &view) {
         Ok(remote) if (view.log_start_offset()..view.local_start_offset()).contains(&from) => {
-            remote.read((from, end), READ_BYTES, false).await.ok().map(|records| records.bytes)
+            Some(remote.read((from, end), READ_BYTES, false).await.ok()?.bytes)
         }
         _ if replica.is_diskless() => {
-            let Some(diskless) = context.partitions.diskless() else { return nothing };
-            let Ok(real) = diskless.read_real(&view, (from, end), READ_BYTES).await else {
-                return nothing;
-            };
-            Some(real)
+            let diskless = context.partitions.diskless()?;
+            Some(diskless.read_real(&view, (from, end), READ_BYTES).await.ok()?)
         }
         _ => None,
     };
+    let log = replica.settings().log.clone();
     let reading = crate::blocking::spawn_blocking(move || {
+        let mut are_encrypted = log.encryption_key.is_some();
         let batches = match copied {
             Some(batches) => batches,
-            None => view.read(from, READ_BYTES, true, end).ok()?.to_vec().ok()?.into(),
+            None => {
+                let found = view.read(from, READ_BYTES, true, end).ok()?;
+                // A log keeps its last master key if the setting is only lost.
+                are_encrypted |=
+                    !log.encryption_off && found.slices.iter().any(RecordsSlice::is_encrypted);
+                found.to_vec().ok()?.into()
+            }
         };
-        Some(collect(&batches, from, &wanted))
+        let (records, last) = collect(&batches, from, &wanted);
+        Some(Originals { records, last, are_encrypted })
     });
-    reading.await.ok().flatten().unwrap_or(nothing)
+    reading.await.ok().flatten()
 }
 
 /// The wanted records from `from` on in whole batches, up to about a mebibyte. Also returns the last record that was
