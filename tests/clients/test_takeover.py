@@ -1,12 +1,16 @@
-"""`vltava takeover` with nodes of Apache Kafka: the short form of scripts/takeover-drill."""
+"""`vltava takeover`: the short form of scripts/takeover-drill with nodes of Apache Kafka, and its check of a node."""
 
 import json
+import shutil
+import subprocess
 from pathlib import Path
 
 import apache_kafka
 import pytest
 from mixed_cluster import KAFKA, VLTAVA, Shape
+from node import binary, until
 from takeover import Drill, Size
+from tiered_cluster import Cluster
 
 
 @pytest.mark.skipif(bool(apache_kafka.missing()), reason=apache_kafka.missing())
@@ -33,3 +37,22 @@ def test_three_nodes_there_and_back_under_load(tmp_path: Path) -> None:
         drill.cluster.nodes[2].kill()
         assert drill.replace(KAFKA)[0] == 2
         drill.check()
+
+
+def test_a_node_that_comes_back_without_its_records_is_a_surprise(tmp_path: Path) -> None:
+    nodes, wanted = Cluster(tmp_path, 1, {"remote.log.storage.system.enable": "false"}), tmp_path / "start"
+    server = nodes.servers[1]
+    try:
+        nodes.start()
+        topic = nodes.create([1], settings={}).produce(0, 3)
+        commands = ["--stop", f"kill {server.process.pid}", "--start", f"touch {wanted}", "--timeout", "6"]
+        line = [binary(), "takeover", "-b", nodes.address, "--back", "--accept-harm", "--accept-obstacles", *commands]
+        with subprocess.Popen(line, stdout=subprocess.PIPE, text=True) as takeover:
+            until("the node is to start", wanted.exists)
+            server.process.wait(60)
+            shutil.rmtree(nodes.segments(topic, 1)[0].parent)
+            server.start()
+            said = takeover.communicate(timeout=60)[0]
+        assert takeover.returncode == 1 and f"{topic.name}-0 ended at 3, and now at 0" in said, said
+    finally:
+        nodes.end()

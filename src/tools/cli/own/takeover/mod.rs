@@ -1,7 +1,7 @@
 //! `vltava takeover`: puts Vltava in the place of Apache Kafka on the nodes of a running cluster, or Kafka in Vltava's.
 //!
 //! `check` examines one node beforehand. This file looks at the cluster, `plan` decides, and `replacing` runs the
-//! operator's `commands`.
+//! operator's `commands`. `ends` checks after each node that no partition has lost records.
 //!
 //! The command keeps no state and changes no metadata: each run asks the nodes which program they are. So it can be
 //! interrupted at any moment, and go on or back from there. It stops no node while another one is unwell, unless the
@@ -9,6 +9,7 @@
 
 pub(super) mod check;
 mod commands;
+mod ends;
 mod plan;
 mod replacing;
 

@@ -1,16 +1,21 @@
 //! Carries a plan out: stops one program on a node, starts the other, and waits until everything is in sync.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::commands::Commands;
+use super::ends::Ends;
 use super::plan::{Plan, Software};
 use crate::cli::complain;
 use crate::cli::own::brokers::layout::Layout;
+use crate::cli::own::command::counted;
 use crate::cli::own::rolling::order::{self, Member};
 use crate::cli::own::rolling::waiting::Watcher;
 use crate::cli::own::rolling::{report, shell};
 use crate::client::{Connection, identity};
 use crate::types::NodeId;
+
+/// The time for the leaders to tell the ends of their partitions.
+const ENDS_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A takeover in one direction. The errors of its steps are surprises.
 pub(super) struct Takeover<'a> {
@@ -33,6 +38,7 @@ pub(super) async fn software_at(connection: &Connection) -> Option<Software> {
 impl Takeover<'_> {
     /// Replaces all nodes that are left.
     pub(super) async fn run(&mut self, plan: &Plan) -> Result<(), String> {
+        let all = self.left.clone();
         let is_down = |member: &&Member| plan.down.contains(&member.id);
         let down: Vec<_> = self.left.iter().filter(is_down).cloned().collect();
         self.start_all(&down).await?;
@@ -52,6 +58,10 @@ impl Takeover<'_> {
                 harm.refuse_unless(self.accepts_harm).map_err(|failure| failure.why)?;
                 self.replace(&self.left[index].clone()).await?;
             }
+        }
+        // A supervisor may have started the other program again meanwhile.
+        for member in &all {
+            self.confirm(member).await?;
         }
         Ok(())
     }
@@ -78,6 +88,12 @@ impl Takeover<'_> {
 
     async fn replace(&mut self, member: &Member) -> Result<(), String> {
         let Member { id, host, .. } = member;
+        let timeout = ENDS_TIMEOUT.min(self.watcher.patience);
+        let ends = Ends::read(self.watcher.cluster, timeout).await;
+        if ends.unknown() > 0 {
+            let count = counted(ends.unknown(), "partition");
+            complain(&format!("the ends of {count} are not known, and will not be checked\n"));
+        }
         let (target, began) = (self.target, Instant::now());
         let end = began + self.watcher.patience;
         complain(&format!("node {id} ({host}): {} stops, {target} starts\n", target.other()));
@@ -88,6 +104,10 @@ impl Takeover<'_> {
             shell::run(&order::command(&self.commands.start, member)?, end).await?;
             self.watcher.await_listening(member, witness.is_connected(), end).await?;
             self.watcher.await_back(*id, end).await?;
+            let checked = ends.check(self.watcher.cluster, timeout).await;
+            checked.map_err(|why| {
+                format!("node {id} is back, but {why}. Has it the same log.dirs?")
+            })?;
             self.confirm(member).await
         };
         let is_confirmed = started.await.map_err(|why| match target {
