@@ -2,7 +2,7 @@
 
 use vltava_network::http;
 use vltava_protocol::{clock, der, encoding, random, types, wire};
-use vltava_runtime::{blocking, config};
+use vltava_runtime::{blocking, config, faults};
 use vltava_storage::log;
 
 // Objects by their keys: in S3, in a directory, or in memory.

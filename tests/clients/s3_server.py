@@ -182,7 +182,7 @@ class Connection(BaseHTTPRequestHandler):
             if "If-None-Match" in self.headers and key in store.objects:
                 return error(412, "PreconditionFailed")
             store.objects[key], store.modified[key] = body, time.time()
-            return 200, b"", {}
+            return 200, b"", etag(body)
         content = store.objects.get(key)
         if content is None:
             return error(404, "NoSuchKey")
@@ -201,11 +201,11 @@ class Connection(BaseHTTPRequestHandler):
             return error(404, "NoSuchUpload")
         if self.command == "PUT":
             parts[int(parameters["partNumber"])] = body
-            return 200, b"", {"ETag": f'"{len(body)}"'}
+            return 200, b"", etag(body)
         if self.command == "POST":
-            named = re.findall(r'<PartNumber>(\d+)</PartNumber><ETag>"(\d+)"</ETag>', body.decode())
+            named = re.findall(r'<PartNumber>(\d+)</PartNumber><ETag>"(\w+)"</ETag>', body.decode())
             chosen = [parts.get(int(number), b"") for number, _ in named]
-            if not named or [len(part) for part in chosen] != [int(tag) for _, tag in named]:
+            if not named or [md5(part).hex() for part in chosen] != [tag for _, tag in named]:
                 return error(400, "InvalidPart")
             if any(len(part) < PART_BYTES_MIN for part in chosen[:-1]):
                 return error(400, "EntityTooSmall")
@@ -235,3 +235,7 @@ class Connection(BaseHTTPRequestHandler):
 
 def md5(content: bytes) -> bytes:
     return hashlib.md5(content, usedforsecurity=False).digest()
+
+
+def etag(content: bytes) -> dict[str, str]:
+    return {"ETag": f'"{md5(content).hex()}"'}

@@ -79,6 +79,12 @@ impl Layout {
             + &name.unwrap_or_else(|| self.name(key)))
     }
 
+    /// Whether a copy is found whatever prefix the settings have.
+    pub(super) fn has_own_prefix(&self, key: &SegmentKey) -> bool {
+        let place = key.custom_metadata.as_ref().and_then(place_in);
+        matches!((self, place), (Self::Aiven(_), Some((Some(_), _))))
+    }
+
     /// The custom metadata with the wanted ones of [`FIELDS`].
     pub(super) fn custom_metadata(
         &self,

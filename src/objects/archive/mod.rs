@@ -2,10 +2,10 @@
 //!
 //! Read `settings` and `layout` (the names of objects), then `manifest` with `chunks`, `sealing` and `rsa` (their
 //! bytes), then `writing`, `reading` with `cache`, and `listing`. Transfers run on the thread of `worker`.
-//! `shared` has the objects of diskless topics.
+//! `shared` has the objects of diskless topics, and `place` notices settings that lead to another store.
 //!
 //! Invariants:
-//! * The object that makes a copy count is written last.
+//! * The object that makes a copy count is written last. A copy succeeds only when the store shows all its objects.
 //! * Bytes from a store are hostile: they cause no panic, and no size in them is believed beyond a limit. Batches and
 //!   the content of indexes are not checked here: the reader does that.
 //! * One download serves all readers of its bytes, and goes on when they have left.
@@ -17,6 +17,7 @@ mod chunks;
 mod layout;
 mod listing;
 mod manifest;
+mod place;
 mod reading;
 mod rsa;
 mod sealing;
@@ -181,6 +182,8 @@ pub struct Archive(Arc<Shared>);
 struct Shared {
     settings: Settings,
     store: Store,
+    /// The store's address, before any answer has corrected it.
+    address: String,
     /// None unless the settings switch encryption on.
     keys: Option<KeyRing>,
     cache: Arc<Cache>,
@@ -214,7 +217,16 @@ impl Archive {
         };
         let cache = Cache::new(&settings.cache, surroundings, worker.clone());
         let (settings, uploads_free_at) = (settings.clone(), Mutex::default());
-        Ok(Self(Arc::new(Shared { settings, store, keys, cache, worker, uploads_free_at })))
+        let address = store.address();
+        Ok(Self(Arc::new(Shared {
+            settings,
+            store,
+            address,
+            keys,
+            cache,
+            worker,
+            uploads_free_at,
+        })))
     }
 
     /// Whether new copies are encrypted.

@@ -1,6 +1,7 @@
 //! The thread for transfers, so that TLS and the copying of old records never hold a thread that serves clients.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
@@ -60,6 +61,17 @@ impl Worker {
             Some((handle, _)) => handle.spawn(task),
             None => tokio::spawn(task),
         }
+    }
+
+    /// Blocks the caller's thread for a task. None after `limit`, or if the task would need that thread.
+    pub(super) fn block_on<T: Send + 'static>(
+        &self,
+        limit: Duration,
+        task: impl Future<Output = T> + Send + 'static,
+    ) -> Option<T> {
+        let ((handle, _), (done, outcome)) = (self.0.as_ref()?, std::sync::mpsc::channel());
+        let _task = Owned(handle.spawn(async move { drop(done.send(task.await)) }));
+        outcome.recv_timeout(limit).ok()
     }
 
     /// The outcome of a task, which ends early if this future is dropped.

@@ -145,8 +145,8 @@ impl Shared {
         if packing.compresses || packing.key.is_some() {
             step = chunk_bytes * (step / chunk_bytes).max(1);
         }
-        let mut upload =
-            Upload::new(&self.store, &format!("{stem}{LOG}"), self.settings.part_bytes);
+        let key = format!("{stem}{LOG}");
+        let mut upload = Upload::new(&self.store, &key, self.settings.part_bytes);
         let mut sizes = Vec::new();
         for start in (0..copy.size).step_by(step as usize) {
             let (log, packing) = (copy.log.clone(), packing.clone());
@@ -162,13 +162,20 @@ impl Shared {
             self.pace(bytes.len()).await;
             upload.write(&bytes).await?;
         }
-        Ok((upload.finish().await?, sizes))
+        let size = upload.finish().await?;
+        Ok((self.confirm(&key, size).await?, sizes))
     }
 
     async fn put(&self, key: String, bytes: Bytes) -> Result<u64, Error> {
         let size = bytes.len();
         self.pace(size).await;
-        self.store.put(&key, bytes).await.map(|()| size as u64)
+        self.store.put(&key, bytes).await?;
+        self.confirm(&key, size as u64).await
+    }
+
+    /// Gives the size of an object once the store shows it. A receipt is not enough for what will be the only copy.
+    async fn confirm(&self, key: &str, size: u64) -> Result<u64, Error> {
+        self.store.confirm(key, size).await.map(|()| size)
     }
 
     /// Waits until the limit of the rate allows `bytes` more.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::Error;
+use super::receipt::Receipt;
 use crate::types::Millis;
 
 /// One attempt at a request.
@@ -70,7 +71,7 @@ pub(super) struct Begun {
 /// A kind of store.
 pub(super) trait Backend: Send + Sync {
     /// Writes an object. With `is_new` it fails if there is one.
-    fn put<'a>(&'a self, key: &'a str, body: Bytes, is_new: bool) -> Attempt<'a, ()>;
+    fn put<'a>(&'a self, key: &'a str, body: Bytes, is_new: bool) -> Attempt<'a, Receipt>;
 
     /// Reads an object, or a range that is not empty, of at most `bytes_max`.
     fn get<'a>(
@@ -91,13 +92,16 @@ pub(super) trait Backend: Send + Sync {
     /// Begins an upload in parts, and returns its id.
     fn begin<'a>(&'a self, key: &'a str) -> Attempt<'a, String>;
 
-    /// Writes the next part, and returns its tag.
-    fn part<'a>(&'a self, upload: &'a Begun, body: Bytes) -> Attempt<'a, String>;
+    /// Writes the next part.
+    fn part<'a>(&'a self, upload: &'a Begun, body: Bytes) -> Attempt<'a, Receipt>;
 
     /// Makes the object of the parts. [`Error::NotFound`] if the upload has ended.
     fn complete<'a>(&'a self, upload: &'a Begun) -> Attempt<'a, ()>;
 
     fn abort<'a>(&'a self, upload: &'a Begun) -> Attempt<'a, ()>;
+
+    /// The text that tells this store from others, with a slash at its end. It has no secret.
+    fn address(&self) -> String;
 
     /// The most keys that [`delete`](Self::delete) takes.
     fn deletions_max(&self) -> usize {

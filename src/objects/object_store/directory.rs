@@ -13,6 +13,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::backend::{Attempt, Backend, Begun, Found, Object, Page};
+use super::receipt::Receipt;
 use super::{Error, aside};
 use crate::types::Uuid;
 
@@ -171,14 +172,18 @@ fn delete(root: &Path, keys: Vec<String>) -> Vec<(String, Error)> {
 }
 
 impl Backend for Directory {
-    fn put<'a>(&'a self, key: &'a str, body: Bytes, is_new: bool) -> Attempt<'a, ()> {
+    fn address(&self) -> String {
+        format!("{}/", self.root.display())
+    }
+
+    fn put<'a>(&'a self, key: &'a str, body: Bytes, is_new: bool) -> Attempt<'a, Receipt> {
         self.attempt(key, move |path| {
             let id = begin(path)?;
             let written = write(path, &id, &body, 0).and_then(|()| finish(path, &id, is_new));
             if written.is_err() {
                 let _ = fs::remove_file(unfinished(path, &id));
             }
-            written
+            written.map(|()| Receipt::synced())
         })
     }
 
@@ -210,10 +215,10 @@ impl Backend for Directory {
         self.attempt(key, begin)
     }
 
-    fn part<'a>(&'a self, upload: &'a Begun, body: Bytes) -> Attempt<'a, String> {
+    fn part<'a>(&'a self, upload: &'a Begun, body: Bytes) -> Attempt<'a, Receipt> {
         let (id, position) = (upload.id.clone(), upload.size);
         self.attempt(&upload.key, move |path| {
-            write(path, &id, &body, position).map(|()| String::new())
+            write(path, &id, &body, position).map(|()| Receipt::synced())
         })
     }
 

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::backend::{Attempt, Backend, Begun, Found, Object, Page};
+use super::receipt::{Receipt, sha256};
 use super::{Error, Patience, Store};
 use crate::clock::Clock;
 use crate::random::{Random, entropy};
@@ -28,6 +29,8 @@ pub struct Faults {
     pub busy_percent: u8,
     /// The share of requests that are carried out, and get no answer.
     pub lost_percent: u8,
+    /// The share of requests that something in the store's place answers with "200" and a page. Nothing is kept.
+    pub forgetful_percent: u8,
     /// Whether no request arrives.
     pub is_away: bool,
 }
@@ -100,6 +103,15 @@ impl Memory {
         }
     }
 
+    /// Loses one of the objects whose keys are candidates, picked by `choice`, and returns its key.
+    pub fn lose(&self, choice: usize, is_candidate: impl Fn(&str) -> bool) -> Option<String> {
+        let mut keys = self.keys();
+        keys.retain(|key| is_candidate(key));
+        let key = keys.swap_remove(choice.checked_rem(keys.len())?);
+        self.set_object(&key, None);
+        Some(key)
+    }
+
     /// The number of attempts at requests so far.
     pub fn requests(&self) -> u64 {
         self.content.lock().requests
@@ -112,6 +124,15 @@ impl Memory {
 
     fn attempt<'a, T: Send + 'a>(
         &'a self,
+        work: impl FnOnce(&mut Content) -> Result<T, Error> + Send + 'a,
+    ) -> Attempt<'a, T> {
+        self.attempt_or(None, work)
+    }
+
+    /// `misread` is the answer that a foreign "200" looks like, if it looks like one.
+    fn attempt_or<'a, T: Send + 'a>(
+        &'a self,
+        misread: Option<T>,
         work: impl FnOnce(&mut Content) -> Result<T, Error> + Send + 'a,
     ) -> Attempt<'a, T> {
         Box::pin(async move {
@@ -128,6 +149,10 @@ impl Memory {
             }
             if random.below(100) < usize::from(faults.busy_percent) {
                 return unavailable("the store answers 503, SlowDown");
+            }
+            let forgetful = usize::from(faults.forgetful_percent);
+            if forgetful > 0 && random.below(100) < forgetful {
+                return misread.map_or_else(|| unavailable("the answer is not the store's"), Ok);
             }
             let outcome = work(&mut self.content.lock());
             if random.below(100) < usize::from(faults.lost_percent) {
@@ -165,14 +190,22 @@ impl Content {
     }
 }
 
+fn receipt(body: &[u8]) -> Receipt {
+    Receipt { tag: Some(body.len().to_string()), sha256: Some(sha256(body)), ..Receipt::default() }
+}
+
 impl Backend for Memory {
-    fn put<'a>(&'a self, key: &'a str, body: Bytes, is_new: bool) -> Attempt<'a, ()> {
-        self.attempt(move |content| {
+    fn address(&self) -> String {
+        "memory/".to_owned()
+    }
+
+    fn put<'a>(&'a self, key: &'a str, body: Bytes, is_new: bool) -> Attempt<'a, Receipt> {
+        self.attempt_or(Some(Receipt::default()), move |content| {
             if is_new && content.objects.contains_key(key) {
                 return Err(Error::exists());
             }
-            content.insert(key, body);
-            Ok(())
+            content.insert(key, body.clone());
+            Ok(receipt(&body))
         })
     }
 
@@ -221,17 +254,17 @@ impl Backend for Memory {
         })
     }
 
-    fn part<'a>(&'a self, upload: &'a Begun, body: Bytes) -> Attempt<'a, String> {
-        self.attempt(move |content| {
+    fn part<'a>(&'a self, upload: &'a Begun, body: Bytes) -> Attempt<'a, Receipt> {
+        self.attempt_or(Some(Receipt::default()), move |content| {
             let parts = content.uploads.get_mut(&upload.id).ok_or_else(Error::missing)?;
             parts.truncate(upload.tags.len());
-            parts.push(body);
-            Ok(String::new())
+            parts.push(body.clone());
+            Ok(receipt(&body))
         })
     }
 
     fn complete<'a>(&'a self, upload: &'a Begun) -> Attempt<'a, ()> {
-        self.attempt(move |content| {
+        self.attempt_or(Some(()), move |content| {
             let parts = content.uploads.remove(&upload.id).ok_or_else(Error::missing)?;
             content.insert(&upload.key, parts.concat().into());
             Ok(())

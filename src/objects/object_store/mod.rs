@@ -1,10 +1,11 @@
 //! Objects by their keys, for backups and for tiered storage.
 //!
-//! Read `backend` (one attempt at a request), then `retry` (all attempts), `store` and `upload`. The backends are `s3`,
-//! `directory`, and `memory`, which has faults on demand.
+//! Read `backend` (one attempt at a request), then `retry` (all attempts), `receipt` (the proof of a write), `store`
+//! and `upload`. The backends are `s3`, `directory`, and `memory`, which has faults on demand.
 //!
 //! Invariants:
 //! * An object is there as a whole, or not at all.
+//! * A write succeeds only with proof that the store has its bytes. An answer that is not the store's is no answer.
 //! * Each request ends by a deadline, and is harmless to repeat: its answer may be lost.
 //! * An answer costs no more memory than the caller has allowed.
 //! * No error, log line or `Debug` text has a secret. Errors do not name the key either: the caller adds it.
@@ -12,6 +13,7 @@
 mod backend;
 mod directory;
 mod memory;
+mod receipt;
 mod retry;
 pub(crate) mod s3;
 mod store;

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use super::Error;
 use super::backend::{Backend, Found, Page};
 use super::directory::Directory;
+use super::receipt;
 use super::retry::{Patience, Retrying};
 use super::s3::{self, S3, Variables};
 
@@ -60,15 +61,20 @@ impl Store {
         (self.0.requests.load(Ordering::Relaxed), self.0.retries.load(Ordering::Relaxed))
     }
 
+    /// The text that tells this store from others.
+    pub(crate) fn address(&self) -> String {
+        self.0.backend.address()
+    }
+
     /// Writes an object, in the place of any other of this key.
     pub async fn put(&self, key: &str, body: Bytes) -> Result<(), Error> {
-        let attempt = || self.0.backend.put(key, body.clone(), false);
+        let attempt = || receipt::put(&*self.0.backend, key, &body, false);
         self.0.repeat(key, body.len() as u64, &attempt).await
     }
 
     /// Writes an object unless there is one with other bytes: that is [`Error::Exists`].
     pub async fn put_new(&self, key: &str, body: Bytes) -> Result<(), Error> {
-        let attempt = || self.0.backend.put(key, body.clone(), true);
+        let attempt = || receipt::put(&*self.0.backend, key, &body, true);
         let outcome = self.0.repeat(key, body.len() as u64, &attempt).await;
         if !matches!(outcome, Err(Error::Exists(_))) {
             return outcome;
@@ -78,6 +84,11 @@ impl Store {
             Found::Object(there) if there == body => Ok(()),
             _ => outcome,
         }
+    }
+
+    /// Fails unless the store shows an object that was just written, with this size.
+    pub(crate) async fn confirm(&self, key: &str, size: u64) -> Result<(), Error> {
+        self.0.repeat(key, 0, &|| receipt::check_size(&*self.0.backend, key, size)).await
     }
 
     /// Reads an object of at most `bytes_max`, or a range of it.
@@ -118,8 +129,10 @@ impl Store {
         let mut all = Page::default();
         for _ in 0..PAGES_MAX {
             let from = all.next.take();
-            let page =
+            let mut page =
                 self.0.repeat(prefix, 0, &|| self.0.backend.list(prefix, from.as_deref())).await?;
+            let keys = page.objects.iter_mut().map(|object| &mut object.key);
+            keys.chain(&mut page.folders).try_for_each(|key| restore_prefix(key, prefix))?;
             all.objects.extend(page.objects);
             all.folders.extend(page.folders);
             if page.next.is_none() {
@@ -167,6 +180,18 @@ impl Store {
         }
         left
     }
+}
+
+/// Makes a listed key begin with the prefix that was asked for. Some stores drop the slashes in front of all keys.
+fn restore_prefix(key: &mut String, prefix: &str) -> Result<(), Error> {
+    if key.starts_with(prefix) {
+        return Ok(());
+    }
+    let rest = key.strip_prefix(prefix.trim_start_matches('/')).ok_or_else(|| {
+        Error::Refused("the store lists keys without their prefix: does it change keys?".to_owned())
+    })?;
+    *key = format!("{prefix}{rest}");
+    Ok(())
 }
 
 fn content(found: Found) -> Result<Bytes, Error> {

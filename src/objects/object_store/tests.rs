@@ -62,12 +62,15 @@ async fn a_directory_is_a_store() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn slow_refused_and_lost_answers_change_no_outcome() {
+async fn slow_refused_lost_and_foreign_answers_change_no_outcome() {
     for seed in 0..20 {
         seed_thread(seed);
         let memory = Memory::new(Clock::manual(0));
         let delay_max = Duration::from_millis(300);
-        memory.set_faults(Faults { delay_max, busy_percent: 20, lost_percent: 20, is_away: false });
+        let (busy_percent, lost_percent, forgetful_percent) = (15, 15, 15);
+        let faults =
+            Faults { delay_max, busy_percent, lost_percent, forgetful_percent, is_away: false };
+        memory.set_faults(faults);
         let store = memory.store();
         keeps_the_promises(&store).await;
         assert!(store.attempts().1 > 10);
@@ -97,4 +100,19 @@ async fn an_upload_that_is_dropped_leaves_no_parts() {
     drop(upload);
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!((memory.unfinished_uploads(), memory.keys().len()), (0, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_that_is_not_kept_fails() {
+    let forgetful = Faults { forgetful_percent: 100, ..Faults::default() };
+    for planted in [None, Some("upload-without-receipt")] {
+        crate::faults::plant_here(planted);
+        let memory = Memory::new(Clock::manual(0));
+        let mut begun = Upload::new(&memory.store(), "b", 4);
+        begun.write(b"01234").await.expect("a part is written");
+        memory.set_faults(forgetful);
+        assert_eq!(memory.store().put("a", "abc".into()).await.is_ok(), planted.is_some());
+        assert!(begun.finish().await.is_err() && memory.keys().is_empty());
+    }
+    crate::faults::plant_here(None);
 }

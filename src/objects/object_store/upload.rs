@@ -1,8 +1,11 @@
 //! Writes an object of any size with the memory of one part. A small one takes a single request.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 
-use super::backend::Begun;
+use super::backend::{Attempt, Backend, Begun, Failure};
+use super::receipt::{self, Proof};
 use super::{Error, Store};
 
 /// An object that is being written. If it is dropped before its end, the store is told to forget the parts: they would
@@ -13,13 +16,15 @@ pub(crate) struct Upload {
     part_bytes: usize,
     buffer: Vec<u8>,
     begun: Option<Begun>,
+    /// The parts whose receipts prove nothing, with their SHA-256. They are read back at the end.
+    unproven: Vec<(Range<u64>, Vec<u8>)>,
 }
 
 impl Upload {
     /// All parts but the last have exactly `part_bytes`, as some stores demand.
     pub(crate) fn new(store: &Store, key: &str, part_bytes: usize) -> Self {
         let (store, key) = (store.clone(), key.to_owned());
-        Self { store, key, part_bytes, buffer: Vec::new(), begun: None }
+        Self { store, key, part_bytes, buffer: Vec::new(), begun: None, unproven: Vec::new() }
     }
 
     pub(crate) async fn write(&mut self, mut bytes: &[u8]) -> Result<(), Error> {
@@ -46,7 +51,12 @@ impl Upload {
         };
         let body = Bytes::from(std::mem::take(&mut self.buffer));
         let (so_far, size) = (&*begun, body.len() as u64);
-        let tag = store.repeat(key, size, &|| store.backend.part(so_far, body.clone())).await?;
+        let (tag, proof) =
+            store.repeat(key, size, &|| part(&*store.backend, so_far, &body)).await?;
+        if proof == Proof::NeedsReading {
+            let hash = receipt::hashing(&body, receipt::sha256).await?;
+            self.unproven.push((begun.size..begun.size + size, hash));
+        }
         begun.tags.push(tag);
         begun.size += size;
         // The next part takes the same memory, whose pages are there already.
@@ -67,14 +77,40 @@ impl Upload {
         };
         let (store, size) = (&self.store.0, begun.size);
         // A store may copy the parts to join them, which is faster than a transfer.
-        match store.repeat(&self.key, size / 64, &|| store.backend.complete(begun)).await {
-            // The first attempt has ended the upload, and its answer was lost.
-            Err(Error::NotFound(_)) if self.store.size(&self.key).await == Ok(size) => {}
-            outcome => outcome?,
-        }
+        store.repeat(&self.key, size / 64, &|| complete(&*store.backend, begun)).await?;
         self.begun = None;
+        for part in &self.unproven {
+            let attempt = || receipt::check_range(&*store.backend, &self.key, part);
+            store.repeat(&self.key, part.0.end - part.0.start, &attempt).await?;
+        }
         Ok(size)
     }
+}
+
+/// One attempt to write the next part. Gives its tag.
+fn part<'a>(
+    backend: &'a dyn Backend,
+    begun: &'a Begun,
+    body: &'a Bytes,
+) -> Attempt<'a, (String, Proof)> {
+    Box::pin(async move {
+        let receipt = backend.part(begun, body.clone()).await?;
+        let proof = receipt.compare(body).await?;
+        Ok((receipt.tag.ok_or_else(|| receipt::not_stored("a part gets no ETag"))?, proof))
+    })
+}
+
+/// One attempt to make the object of the parts, and to see it.
+fn complete<'a>(backend: &'a dyn Backend, begun: &'a Begun) -> Attempt<'a, ()> {
+    Box::pin(async move {
+        match backend.complete(begun).await {
+            // An earlier attempt may have ended the upload, and lost its answer.
+            Ok(()) | Err(Failure { error: Error::NotFound(_), .. }) => {
+                receipt::check_size(backend, &begun.key, begun.size).await
+            }
+            Err(failure) => Err(failure),
+        }
+    })
 }
 
 impl Drop for Upload {

@@ -10,8 +10,13 @@ use crate::random::seed_thread;
 
 const PIECE: usize = 8_192;
 const PIECES: usize = 40;
-const SLOW: Faults =
-    Faults { delay_max: Duration::from_secs(2), busy_percent: 0, lost_percent: 0, is_away: false };
+const SLOW: Faults = Faults {
+    delay_max: Duration::from_secs(2),
+    busy_percent: 0,
+    lost_percent: 0,
+    forgetful_percent: 0,
+    is_away: false,
+};
 
 /// An archive with one copy, and room for so many pieces in memory, on the disk, and ahead of a reader.
 async fn rig([memory, disk, read_ahead]: [usize; 3]) -> (Rig, Bytes) {

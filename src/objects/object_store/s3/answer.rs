@@ -3,12 +3,16 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 
 use super::xml;
 use crate::http::Response;
 use crate::object_store::Error;
 use crate::object_store::backend::{Object, Page};
+use crate::object_store::receipt::Receipt;
+use crate::types::Millis;
 
 /// The codes of errors after which the same request may succeed.
 const BUSY: [&str; 6] = [
@@ -37,9 +41,69 @@ pub(super) fn is_missing(answer: &Response) -> bool {
     answer.status == 404 && !has_code(answer, &["NoSuchBucket"])
 }
 
-/// Whether a 404 is a page of something before the store. Some proxies answer so while the store restarts.
-pub(super) fn is_foreign(answer: &Response) -> bool {
-    answer.status == 404 && !answer.body.trim_ascii().is_empty() && part(answer, "Code").is_none()
+/// Whether a success or a 404 is from something before the store. Some proxies answer so while the store restarts.
+pub(super) fn is_foreign(method: &str, answer: &Response) -> bool {
+    let is_html = content_type(answer).starts_with("text/html");
+    match answer.status {
+        404 if method == "HEAD" => is_html,
+        404 => part(answer, "Code").is_none(),
+        200 => {
+            let begins = |with: &[u8]| {
+                let front = answer.body.trim_ascii_start().get(..with.len());
+                front.is_some_and(|front| front.eq_ignore_ascii_case(with))
+            };
+            // Some stores call their XML, or an empty answer, HTML.
+            let has_page = method == "HEAD" || !answer.body.is_empty() && !begins(b"<?xml");
+            is_html && has_page || begins(b"<html") || begins(b"<!doctype html")
+        }
+        _ => false,
+    }
+}
+
+fn content_type(answer: &Response) -> String {
+    answer.header("content-type").unwrap_or_default().to_ascii_lowercase()
+}
+
+/// Whether an answer has any of the headers with which S3 sends an object.
+pub(super) fn has_object_headers(answer: &Response) -> bool {
+    ["etag", "last-modified", "x-amz-request-id"].iter().any(|name| answer.header(name).is_some())
+}
+
+/// Whether an answer without those headers is rather a message than an object.
+pub(super) fn is_message(answer: &Response) -> bool {
+    let kind = content_type(answer);
+    answer.body.is_empty() || kind.starts_with("text/") || kind.starts_with("application/json")
+}
+
+/// The facts in the answer to a write.
+pub(super) fn receipt(answer: &Response) -> Receipt {
+    let sha256 = answer.header("x-amz-checksum-sha256").filter(|text| !text.is_empty());
+    Receipt {
+        tag: answer.header("etag").map(str::to_owned),
+        sha256: sha256.map(|text| STANDARD.decode(text).unwrap_or_default()),
+        is_encrypted: answer.header("x-amz-server-side-encryption").is_some(),
+        is_synced: false,
+    }
+}
+
+/// The store's time, if it has refused a request for its time.
+pub(super) fn time_of_store(answer: &Response) -> Option<Millis> {
+    const MONTHS: [&str; 12] =
+        ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
+    if !has_code(answer, &["RequestTimeTooSkewed"]) {
+        return None;
+    }
+    xml::time(&String::from_utf8_lossy(&answer.body), "ServerTime").or_else(|| {
+        // `Sun, 06 Nov 1994 08:49:37 GMT`
+        let words: Vec<_> = answer.header("date")?.split(' ').collect();
+        let [_, day, month, year, time, "GMT"] = words[..] else { return None };
+        let month = MONTHS.iter().position(|name| *name == month)? + 1;
+        xml::time_in(&format!("{year}{month:02}{day}{time}"))
+    })
+}
+
+pub(super) fn not_deleted() -> Error {
+    Error::Unavailable("the store does not confirm the deletion".to_owned())
 }
 
 /// Whether the file may be missing: S3 does not tell that to users who may not list the bucket. An error about the key
@@ -108,7 +172,7 @@ pub(super) fn content(
 
 /// A page of a list, with `base` taken off the front of each key.
 pub(super) fn page(text: &str, base: &str) -> Result<Page, Error> {
-    if !text.contains("<ListBucket") {
+    if !text.contains("</ListBucket") {
         return Err(lacks("the list"));
     }
     let key =
@@ -118,9 +182,11 @@ pub(super) fn page(text: &str, base: &str) -> Result<Page, Error> {
         Some(Object { key: key(entry, "Key")?, size: size.parse().ok()?, modified })
     };
     let objects: Option<_> = xml::elements(text, "Contents").map(object).collect();
-    let folders = xml::elements(text, "CommonPrefixes")
+    let folders: Option<_> = xml::elements(text, "CommonPrefixes")
         .flat_map(|entry| entry.split_inclusive("</Prefix>"))
-        .filter_map(|entry| key(entry, "Prefix"));
+        .filter(|entry| entry.contains("<Prefix>"))
+        .map(|entry| key(entry, "Prefix"))
+        .collect();
     let next = match xml::text(text, "IsTruncated").as_deref() {
         Some("true") => {
             Some(xml::text(text, "NextContinuationToken").ok_or_else(|| lacks("the next page"))?)
@@ -128,13 +194,13 @@ pub(super) fn page(text: &str, base: &str) -> Result<Page, Error> {
         _ => None,
     };
     let objects = objects.ok_or_else(|| lacks("the key, size or time of an object"))?;
-    Ok(Page { objects, folders: folders.collect(), next })
+    Ok(Page { objects, folders: folders.ok_or_else(|| lacks("the prefix of a folder"))?, next })
 }
 
 /// The objects that a deletion has left, by their keys.
 pub(super) fn undeleted(text: &str) -> Result<BTreeMap<String, Error>, Error> {
     if !text.contains("<DeleteResult") {
-        return Err(Error::Unavailable("the store does not confirm the deletion".to_owned()));
+        return Err(not_deleted());
     }
     let left = xml::elements(text, "Error").filter_map(|entry| {
         let code = xml::text(entry, "Code").unwrap_or_default();

@@ -1,11 +1,12 @@
 //! Signs a request and sends it to the bucket.
 //!
-//! It also adapts to the store: to the bucket's region, to the checksum that it knows, and to keys that have ended.
+//! It also adapts to the store: to the bucket's region, to its clock, to the checksum that it knows, and to keys that
+//! have ended.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -17,22 +18,21 @@ use ring::digest::{Digest, SHA256, digest};
 
 use super::Settings;
 use super::account::{Account, Variables, amazon};
-use super::answer::{has_code, is_busy, is_foreign, is_missing, refusal, region};
+use super::answer::{self, has_code, is_busy, is_missing, refusal, region, time_of_store};
 use super::credentials::{Credentials, Keys, Source};
 use super::signature::{Headers, Unsigned, encoded, query, signed};
 use crate::clock::Clock;
 use crate::http::{Endpoint, Message, Response, Url};
 use crate::object_store::backend::Failure;
+use crate::object_store::receipt::HASHED_HERE_MAX;
 use crate::object_store::{Error, aside};
 
 /// The times to connect and to answer. The deadline of the attempt comes before the second.
 const TIMES: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(24 * 3_600)];
 /// The largest answer that is no object and no list.
 const ANSWER_MAX: usize = 256 << 10;
-/// The largest body whose checksums are computed on the caller's thread.
-const HASHED_HERE_MAX: usize = 64 << 10;
-/// One for the region, one for the keys, one for the checksum.
-const ADAPTATIONS_MAX: usize = 3;
+/// One for the region, one for the clock, one for the keys, one for the checksum.
+const ADAPTATIONS_MAX: usize = 4;
 /// The codes of errors that new keys may mend.
 pub(super) const STALE_KEYS: [&str; 4] =
     ["ExpiredToken", "TokenRefreshRequired", "InvalidToken", "InvalidAccessKeyId"];
@@ -101,6 +101,10 @@ pub(super) struct Link {
     has_answered: AtomicBool,
     /// Whether the store has refused a PUT without MD5.
     is_old: AtomicBool,
+    /// Whether the store has sent an object with the usual headers.
+    sends_headers: AtomicBool,
+    /// How far the store's clock is ahead, in ms.
+    skew_ms: AtomicI64,
 }
 
 /// A server whose certificate is from the authorities in a file, or else from the system's.
@@ -122,6 +126,12 @@ impl Address {
             false => format!("{address} is no address"),
         };
         let (mut url, bucket) = (Url::parse(&address).ok_or_else(wrong)?, &self.bucket);
+        if bucket.ends_with("--x-s3") && url.host().contains(".amazonaws.") {
+            return Err(format!(
+                "{bucket} is a directory bucket (S3 Express One Zone), which needs sessions that Vltava does not \
+                 have: use a general purpose bucket"
+            ));
+        }
         // Some stores show their users an address with the bucket at its end.
         let base = url.path().trim_end_matches('/');
         let mut path = base.strip_suffix(&format!("/{bucket}")).unwrap_or(base).to_owned();
@@ -175,11 +185,12 @@ impl Link {
             latest_keys: Mutex::default(),
             has_answered: false.into(),
             is_old: settings.is_old.into(),
+            sends_headers: false.into(),
+            skew_ms: 0.into(),
         })
     }
 
     /// The address of the objects.
-    #[cfg(test)]
     pub(super) fn location(&self) -> String {
         let route = self.route.lock();
         format!("{}{}/{}", route.endpoint.url.origin(), route.path, encoded(&self.prefix))
@@ -224,10 +235,10 @@ impl Link {
             let keys = self.credentials.keys().await?;
             let route = self.route.lock().clone();
             let answer = self.send_once(&route, &keys, &call, is_old).await?;
-            if is_foreign(&answer) {
-                let origin = route.endpoint.url.origin();
+            if self.is_foreign(&call, &answer) {
+                let (origin, status) = (route.endpoint.url.origin(), answer.status);
                 let why = format!(
-                    "{origin}: the answer is a 404 that is not from a store that speaks S3"
+                    "{origin}: the answer is a {status} that is not from a store that speaks S3"
                 );
                 return Err(Error::Unavailable(why).into());
             }
@@ -248,6 +259,15 @@ impl Link {
                 let address = self.address.clone();
                 let route = aside(move || address.route(&moved).map_err(Error::Refused)).await?;
                 *self.route.lock() = Arc::new(route);
+            } else if let Some(time) = time_of_store(&answer) {
+                let skew_ms = time.saturating_sub(Clock::System.now());
+                if self.skew_ms.swap(skew_ms, Ordering::Relaxed).abs_diff(skew_ms) > 60_000 {
+                    let seconds = skew_ms / 1_000;
+                    tracing::warn!(
+                        seconds,
+                        "the store's clock is ahead by so much: requests take its time"
+                    );
+                }
             } else if has_code(&answer, &STALE_KEYS) {
                 if self.credentials.replace(Some(&keys)).await? == keys {
                     return Ok(answer);
@@ -258,6 +278,23 @@ impl Link {
                 return Ok(answer);
             }
         }
+    }
+
+    /// Whether something has answered in the store's place.
+    fn is_foreign(&self, call: &Call<'_>, answer: &Response) -> bool {
+        if answer::is_foreign(call.method, answer) {
+            return true;
+        }
+        let is_object = matches!(call.method, "GET" | "HEAD") && call.key.is_some();
+        if !is_object || !matches!(answer.status, 200 | 206) {
+            return false;
+        }
+        if answer::has_object_headers(answer) {
+            self.sends_headers.store(true, Ordering::Relaxed);
+            return false;
+        }
+        answer.status == 200
+            && (self.sends_headers.load(Ordering::Relaxed) || answer::is_message(answer))
     }
 
     async fn send_once(
@@ -287,7 +324,8 @@ impl Link {
         };
         let query = query(&call.query);
         let request = Unsigned { method, path: &path, query: &query, headers, hash: hash.as_ref() };
-        let headers = signed(request, keys, &route.region, Clock::System.now());
+        let now = Clock::System.now().saturating_add(self.skew_ms.load(Ordering::Relaxed));
+        let headers = signed(request, keys, &route.region, now);
         let headers: Vec<_> = headers.iter().map(|(name, value)| (*name, value.as_str())).collect();
         let path = &if query.is_empty() { path } else { format!("{path}?{query}") };
         let message =

@@ -21,6 +21,7 @@ use bytes::Bytes;
 
 use super::Error;
 use super::backend::{Attempt, Backend, Begun, Failure, Found, Page};
+use super::receipt::Receipt;
 pub use account::Variables;
 use answer::{has_code, is_missing, may_be_missing};
 pub(crate) use credentials::{Keys, Origin, Source};
@@ -86,6 +87,11 @@ impl S3 {
 
     async fn delete_one(&self, key: &str) -> Result<(), Failure> {
         match self.link.succeed(Call::new("DELETE", Some(key))).await {
+            // S3 answers 204. Any other success may be that of a proxy.
+            Ok(answer) if answer.status != 204 => match self.get(key, Some(0..1), 1).await? {
+                Found::Missing | Found::Denied(_) => Ok(()),
+                Found::Object(_) | Found::Archived(_) => Err(answer::not_deleted().into()),
+            },
             Ok(_) | Err(Failure { error: Error::NotFound(_), .. }) => Ok(()),
             Err(failure) => Err(failure),
         }
@@ -114,12 +120,16 @@ impl S3 {
 }
 
 impl Backend for S3 {
-    fn put<'a>(&'a self, key: &'a str, body: Bytes, is_new: bool) -> Attempt<'a, ()> {
+    fn address(&self) -> String {
+        self.link.location()
+    }
+
+    fn put<'a>(&'a self, key: &'a str, body: Bytes, is_new: bool) -> Attempt<'a, Receipt> {
         Box::pin(async move {
             let mut call = self.making("PUT", key);
             call.headers.extend(is_new.then(|| ("if-none-match", "*".to_owned())));
             call.body = Some((body, Checksum::Sha256));
-            self.link.succeed(call).await.map(drop)
+            Ok(answer::receipt(&self.link.succeed(call).await?))
         })
     }
 
@@ -186,16 +196,12 @@ impl Backend for S3 {
         })
     }
 
-    fn part<'a>(&'a self, upload: &'a Begun, body: Bytes) -> Attempt<'a, String> {
+    fn part<'a>(&'a self, upload: &'a Begun, body: Bytes) -> Attempt<'a, Receipt> {
         Box::pin(async move {
             let mut call = Call::new("PUT", Some(&upload.key)).with("uploadId", &upload.id);
             call = call.with("partNumber", &(upload.tags.len() + 1).to_string());
             call.body = Some((body, Checksum::None));
-            let answer = self.link.succeed(call).await?;
-            Ok(answer
-                .header("etag")
-                .ok_or_else(|| answer::lacks("the tag of the part"))?
-                .to_owned())
+            Ok(answer::receipt(&self.link.succeed(call).await?))
         })
     }
 

@@ -47,16 +47,20 @@ async fn with_server(
                 files.borrow_mut().insert(head.path, sent);
                 (200, Vec::new())
             }
-            (None, known) => known.map_or((404, Vec::new()), |bytes| (200, bytes)),
+            (None, known) => {
+                known.map_or((404, "<Code>NoSuchKey</Code>".into()), |bytes| (200, bytes))
+            }
         };
+        // A text may begin with headers, each on a line, and an empty line.
+        let text = String::from_utf8_lossy(&body).into_owned();
+        let (lines, body) = match text.split_once("\n\n") {
+            Some((lines, rest)) => (lines, rest.into()),
+            None => ("ETag: \"t\"", body),
+        };
+        let headers = lines.lines().filter_map(|line| line.split_once(": "));
+        let headers = headers.map(|(name, value)| (&*name.to_owned().leak(), value.to_owned()));
         let (body, deadline) = (Body::whole(body), Instant::now() + LONG);
-        Reply {
-            status,
-            headers: vec![("ETag", "\"t\"".to_owned())],
-            body,
-            deadline,
-            patience: LONG,
-        }
+        Reply { status, headers: headers.collect(), body, deadline, patience: LONG }
     };
     let serving = async {
         while let Ok((stream, _)) = socket.accept().await {
@@ -71,6 +75,15 @@ async fn with_server(
         () = test(Store::bucket("bucket/main", variables, QUICK).expect("it is valid")) => {}
     }
     connections.get()
+}
+
+impl Store {
+    /// The only handle of a store, with less time for each request.
+    fn with_timeout(self, total: Duration) -> Self {
+        let mut retrying = Arc::into_inner(self.0).expect("it has no clone");
+        retrying.patience.total = total;
+        Self(Arc::new(retrying))
+    }
 }
 
 async fn with_store(more: &[(&str, &str)], rule: Rule<'_>, test: impl AsyncFnOnce(Store)) {
@@ -141,6 +154,100 @@ async fn the_404_of_a_proxy_is_no_missing_object() {
 }
 
 #[tokio::test]
+async fn the_200_of_a_proxy_is_no_receipt_no_object_and_no_deletion() {
+    let pages = [
+        "<html>We will be back soon.</html>",
+        "Content-Type: text/html\nETag: \"5f3c-1a\"\n\nWe will be back soon.",
+        "Content-Type: text/plain\n\nOK",
+        "\n\n",
+    ];
+    for page in pages {
+        with_store(&KEYS, &|_, _| Some((200, page)), async |store| {
+            let store = store.with_timeout(Duration::from_millis(50));
+            assert!(store.put("a", "abc".into()).await.is_err(), "{page}");
+            assert!(
+                matches!(store.find("a", None, 99).await, Err(Error::Unavailable(_))),
+                "{page}"
+            );
+            assert!(store.size("a").await.is_err() || page.starts_with("<html>"), "{page}");
+            assert!(store.list("").await.is_err(), "{page}");
+            assert_eq!(store.delete(vec!["a".to_owned()]).await.len(), 1, "{page}");
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn a_write_is_read_back_unless_its_receipt_has_its_checksum() {
+    let right = "ETag: t\nx-amz-checksum-sha256: ungWv48Bz+pBQUDeXa4iI7ADYaOWF3qctBD/YfIAFa0=\n\n";
+    for (receipt, stored, is_stored) in [
+        ("ETag: \"900150983cd24fb0d6963f7d28e17f72\"\n\n", None, true),
+        (right, None, true),
+        ("ETag: t\nx-amz-checksum-sha256: AAAA\n\n", Some("abc"), false),
+        ("ETag: \"00000000000000000000000000000000\"\n\n", Some("abd"), false),
+        ("ETag: t\nx-amz-server-side-encryption: aws:kms\n\n", Some("abc"), true),
+        ("ETag: t\nx-amz-server-side-encryption: aws:kms\n\n", Some("ab"), false),
+        ("\n\n", Some("abc"), true),
+        ("\n\n", None, false),
+    ] {
+        let rule = |head: &Head, _: &str| {
+            if head.method == "PUT" { Some((200, receipt)) } else { stored.map(|it| (200, it)) }
+        };
+        with_store(&KEYS, &rule, async |store| {
+            let store =
+                if is_stored { store } else { store.with_timeout(Duration::from_millis(50)) };
+            assert_eq!(store.put("a", "abc".into()).await.is_ok(), is_stored, "{receipt}");
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn parts_whose_tags_prove_nothing_are_read_back() {
+    let rule = |head: &Head, _: &str| match (head.method.as_str(), head.parameter("uploadId")) {
+        ("POST", None) => Some((200, "<UploadId>a</UploadId>")),
+        ("POST", _) => Some((200, "<CompleteMultipartUploadResult/>")),
+        ("GET", _) => Some((200, "axc")),
+        _ => None,
+    };
+    with_store(&KEYS, &rule, async |store| {
+        let mut upload = Upload::new(&store, "a", 2);
+        upload.write(b"abc").await.expect("a part is written");
+        assert!(matches!(upload.finish().await, Err(Error::Refused(_))));
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn requests_take_the_time_of_a_store_that_refuses_ours() {
+    for refusal in [
+        "Date: Mon, 06 Nov 2084 08:49:37 GMT\n\n<Code>RequestTimeTooSkewed</Code>",
+        "<Code>RequestTimeTooSkewed</Code><ServerTime>2084-11-06T08:49:37Z</ServerTime>",
+    ] {
+        let rule =
+            |head: &Head, _: &str| (!is_signed_with(head, "/20841106/")).then_some((403, refusal));
+        with_store(&KEYS, &rule, write_and_read).await;
+    }
+}
+
+#[tokio::test]
+async fn listed_keys_have_the_prefix_or_the_list_fails() {
+    let list = "<ListBucketResult><CommonPrefixes><Prefix>main/kafka/t/</Prefix></CommonPrefixes></ListBucketResult>";
+    with_store(&KEYS, &|_, _| Some((200, list)), async |store| {
+        assert_eq!(store.list("/kafka/").await.expect("a list").folders, ["/kafka/t/"]);
+        assert!(store.list("kafka//").await.is_err());
+    })
+    .await;
+}
+
+#[test]
+fn a_directory_bucket_is_refused() {
+    let error =
+        Store::bucket("logs--use1-az4--x-s3", variables(&KEYS), QUICK).expect_err("no sessions");
+    assert!(error.contains("directory bucket"), "{error}");
+}
+
+#[tokio::test]
 async fn the_store_tells_the_region_of_the_bucket() {
     let rule = |head: &Head, _: &str| {
         (!is_signed_with(head, "/eu-west-1/")).then_some((400, "<Region>eu-west-1</Region>"))
@@ -177,6 +284,7 @@ async fn an_error_behind_the_status_200_does_not_end_an_upload() {
             );
             Some((200, ends.borrow_mut().pop()?))
         }
+        ("GET", _) => Some((200, "abc")),
         _ => None,
     };
     with_store(&KEYS, &rule, async |store| {

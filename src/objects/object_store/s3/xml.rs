@@ -45,7 +45,12 @@ fn entity(name: &str) -> Option<char> {
 
 /// The time in the first element of a name, such as `2026-08-01T12:34:56.000Z`, to the second.
 pub(super) fn time(xml: &str, name: &str) -> Option<Millis> {
-    let digits = elements(xml, name).next()?.bytes().filter(u8::is_ascii_digit);
+    time_in(elements(xml, name).next()?)
+}
+
+/// The time whose digits, from the year to the second, are the first in a text.
+pub(super) fn time_in(text: &str) -> Option<Millis> {
+    let digits = text.bytes().filter(u8::is_ascii_digit);
     let content: Vec<u8> = digits.take(14).chain([b'Z']).collect();
     let element = Element { tag: der::GENERALIZED_TIME, content: &content, whole: &content };
     Some(der::time::read(&element)? * 1_000)

@@ -1,0 +1,74 @@
+//! A note of where a node's objects are, and the check that other settings still lead to them.
+//!
+//! A changed prefix, bucket or endpoint would hide the stored records, and split the new ones from them. But the same
+//! store may get another address, and objects may be moved. So the note names objects that must be found.
+//!
+//! ```text
+//! place ADDRESS AND PREFIX
+//! shared CLUSTER-ID      the folder of shared objects
+//! copy KEY               an object of a copy, behind the prefix
+//! object KEY             the same for a copy that names its own prefix
+//! ```
+
+use std::time::Duration;
+
+use super::layout::LOG;
+use super::{Archive, Error, SegmentKey};
+use crate::object_store::Found;
+
+/// How long a start waits for the store.
+const WAIT_MAX: Duration = Duration::from_secs(20);
+
+impl Archive {
+    /// The note of a node that needs the shared objects of a cluster, a copy, or both. Empty if it needs neither.
+    pub fn place_note(&self, cluster_id: Option<&str>, copy: Option<&SegmentKey>) -> String {
+        let layout = &self.0.settings.layout;
+        let copy = copy.and_then(|key| match layout.has_own_prefix(key) {
+            true => Some(format!("object {}{LOG}\n", layout.stem(key).ok()?)),
+            false => Some(format!("copy {}{LOG}\n", layout.name(key))),
+        });
+        let needed: String =
+            cluster_id.map(|id| format!("shared {id}\n")).into_iter().chain(copy).collect();
+        if needed.is_empty() { needed } else { format!("{}\n{needed}", self.place_line()) }
+    }
+
+    fn place_line(&self) -> String {
+        let (address, prefix) = (&self.0.address, self.0.settings.layout.prefix());
+        format!("place {address}{}", prefix.escape_debug())
+    }
+
+    /// Checks the settings against the note of an earlier run. Only if they name another place does it ask the store,
+    /// and blocks meanwhile. Error: the reason to believe that the objects are not there.
+    pub fn check_place(&self, note: &str) -> Result<(), String> {
+        if note.lines().next().is_none_or(|line| line == self.place_line()) {
+            return Ok(());
+        }
+        let (archive, note) = (self.clone(), note.to_owned());
+        let found = self.0.worker.block_on(WAIT_MAX, async move { archive.lacks(&note).await });
+        match found {
+            Some(Ok(None)) => Ok(()),
+            Some(Ok(Some(what))) => Err(format!("the new place lacks {what}")),
+            Some(Err(error)) => Err(format!("the new place cannot be read: {error}")),
+            None => Err("the new place does not answer".to_owned()),
+        }
+    }
+
+    /// The first thing in a note that the store does not have.
+    async fn lacks(&self, note: &str) -> Result<Option<&'static str>, Error> {
+        for (kind, name) in note.lines().filter_map(|line| line.split_once(' ')) {
+            let key = match kind {
+                "shared" if self.list_shared(name).await?.folders.is_empty() => {
+                    return Ok(Some("the shared objects of diskless topics"));
+                }
+                "copy" => format!("{}{name}", self.0.settings.layout.prefix()),
+                "object" => name.to_owned(),
+                _ => continue,
+            };
+            let found = self.0.store.find(&key, Some(0..1), 1).await?;
+            if matches!(found, Found::Missing | Found::Denied(_)) {
+                return Ok(Some("the copies of tiered topics"));
+            }
+        }
+        Ok(None)
+    }
+}

@@ -1,0 +1,166 @@
+//! Decides whether a write is stored. A status proves nothing: a proxy may answer in the store's place.
+//!
+//! A write counts if the store names the checksum of its bytes. Otherwise the object is read back. For an object that
+//! the store has encrypted, whose ETag is no checksum, the size is enough: the signature has covered the bytes.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use md5::{Digest as _, Md5};
+use ring::digest::{SHA256, digest};
+
+use super::backend::{Attempt, Backend, Failure, Found};
+use super::{Error, aside};
+use crate::faults;
+
+/// The largest body whose checksums are computed on the caller's thread.
+pub(super) const HASHED_HERE_MAX: usize = 64 << 10;
+
+/// The store's answer to the write of an object or a part.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Receipt {
+    /// The ETag, with its quotes.
+    pub(super) tag: Option<String>,
+    pub(super) sha256: Option<Vec<u8>>,
+    /// Whether the store says that it has encrypted the bytes.
+    pub(super) is_encrypted: bool,
+    /// Whether this process has synced the bytes to a file itself.
+    pub(super) is_synced: bool,
+}
+
+/// The result of comparing a receipt with the bytes that were sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Proof {
+    Complete,
+    /// The size of the stored object must be checked.
+    NeedsSize,
+    /// The bytes must be read back.
+    NeedsReading,
+}
+
+/// Whether writes are verified.
+pub(super) fn is_demanded() -> bool {
+    !faults::is_planted("upload-without-receipt")
+}
+
+pub(super) fn not_stored(why: &str) -> Error {
+    Error::Unavailable(format!("the store does not confirm the upload: {why}"))
+}
+
+impl Receipt {
+    pub(super) fn synced() -> Self {
+        Self { tag: Some(String::new()), is_synced: true, ..Self::default() }
+    }
+
+    /// Error: the store has received other bytes.
+    pub(super) async fn compare(&self, body: &Bytes) -> Result<Proof, Error> {
+        if self.is_synced || !is_demanded() {
+            return Ok(Proof::Complete);
+        }
+        let receipt = self.clone();
+        hashing(body, move |body| receipt.proof(body)).await?
+    }
+
+    fn proof(&self, body: &[u8]) -> Result<Proof, Error> {
+        let Some(tag) = &self.tag else { return Ok(Proof::NeedsReading) };
+        if let Some(named) = &self.sha256 {
+            return match *named == sha256(body) {
+                true => Ok(Proof::Complete),
+                false => Err(not_stored("it names the checksum of other bytes")),
+            };
+        }
+        let md5: String = Md5::digest(body).iter().map(|byte| format!("{byte:02x}")).collect();
+        Ok(match tag.trim_matches('"').eq_ignore_ascii_case(&md5) {
+            true => Proof::Complete,
+            false if self.is_encrypted => Proof::NeedsSize,
+            // Some stores make their tags in other ways, and so do web servers for their pages.
+            false => Proof::NeedsReading,
+        })
+    }
+}
+
+pub(super) fn sha256(body: &[u8]) -> Vec<u8> {
+    digest(&SHA256, body).as_ref().to_vec()
+}
+
+/// Runs `work` on the bytes: on another thread if they are many.
+pub(super) async fn hashing<T: Send + 'static>(
+    body: &Bytes,
+    work: impl FnOnce(&[u8]) -> T + Send + 'static,
+) -> Result<T, Error> {
+    if body.len() <= HASHED_HERE_MAX {
+        return Ok(work(body));
+    }
+    let body = body.clone();
+    aside(move || Ok(work(&body))).await
+}
+
+/// One attempt to write an object, and to verify it.
+pub(super) fn put<'a>(
+    backend: &'a dyn Backend,
+    key: &'a str,
+    body: &'a Bytes,
+    is_new: bool,
+) -> Attempt<'a, ()> {
+    Box::pin(async move {
+        let (receipt, size) = (backend.put(key, body.clone(), is_new).await?, body.len());
+        match receipt.compare(body).await? {
+            Proof::Complete => Ok(()),
+            Proof::NeedsSize => check_size(backend, key, size as u64).await,
+            Proof::NeedsReading => match read_back(backend, key, 0..size as u64 + 1).await? {
+                Some(stored) if stored != *body => Err(not_stored("it has other bytes").into()),
+                _ => Ok(()),
+            },
+        }
+    })
+}
+
+/// One attempt to see that an object has this size. A read of its end needs no other right than readers have.
+pub(super) fn check_size<'a>(backend: &'a dyn Backend, key: &'a str, size: u64) -> Attempt<'a, ()> {
+    Box::pin(async move {
+        if !is_demanded() {
+            return Ok(());
+        }
+        match read_back(backend, key, size.saturating_sub(1)..size + 1).await? {
+            Some(end) if end.len() as u64 != size.min(1) => {
+                Err(not_stored("the object has another size").into())
+            }
+            _ => Ok(()),
+        }
+    })
+}
+
+/// One attempt to see that a range of an object has this SHA-256.
+pub(super) fn check_range<'a>(
+    backend: &'a dyn Backend,
+    key: &'a str,
+    (range, hash): &'a (Range<u64>, Vec<u8>),
+) -> Attempt<'a, ()> {
+    Box::pin(async move {
+        let Some(stored) = read_back(backend, key, range.clone()).await? else { return Ok(()) };
+        match hashing(&stored, sha256).await? == *hash {
+            true => Ok(()),
+            // The upload has ended, so another attempt would find the same.
+            false => Err(Error::Refused("the store has kept other bytes".to_owned()).into()),
+        }
+    })
+}
+
+/// A range of an object that was just written; none if its storage class allows no reads.
+async fn read_back(
+    backend: &dyn Backend,
+    key: &str,
+    range: Range<u64>,
+) -> Result<Option<Bytes>, Failure> {
+    // A store may ignore the range.
+    let bytes_max = usize::try_from(range.end).unwrap_or(usize::MAX);
+    let error = match backend.get(key, Some(range), bytes_max).await {
+        Ok(Found::Object(bytes)) => return Ok(Some(bytes)),
+        Ok(Found::Archived(_)) => return Ok(None),
+        Ok(Found::Missing) => not_stored("the object is not there"),
+        Ok(Found::Denied(why)) => Error::Refused(format!("the upload cannot be read back: {why}")),
+        Err(Failure { error: Error::Damaged(why), .. }) => not_stored(&why),
+        Err(failure) => return Err(failure),
+    };
+    Err(error.into())
+}
