@@ -25,7 +25,7 @@ use crate::wire::records::BatchHeader;
 /// The memory of a waiting batch besides its records, roughly.
 const BATCH_COST: usize = 512;
 /// How long a failed upload counts as a trouble if no other follows: producers may have given up.
-const TROUBLE_LASTS: Duration = Duration::from_secs(60);
+pub(super) const TROUBLE_LASTS: Duration = Duration::from_secs(60);
 
 /// Tells whether a log has neither written nor refused a reference yet.
 pub(crate) type IsLanding = Box<dyn FnMut() -> bool + Send>;

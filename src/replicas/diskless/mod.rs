@@ -28,6 +28,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 pub(crate) use collector::{IsLanding, PendingBatch};
 pub use resolving::Resolved;
@@ -52,6 +53,8 @@ pub struct Diskless {
     /// Changes at the end of each download for the cache.
     downloaded: watch::Sender<()>,
     counts: Counts,
+    /// When a read has last found an object missing, and its path.
+    missing: Mutex<Option<(Instant, String)>>,
 }
 
 /// The settings that begin with `diskless.`.
@@ -73,6 +76,7 @@ struct Counts {
     download_bytes: AtomicU64,
     refused: AtomicU64,
     deleted: AtomicU64,
+    unknown: AtomicU64,
 }
 
 fn count(counter: &AtomicU64, more: usize) {
@@ -100,6 +104,7 @@ impl Diskless {
             cache: Mutex::new(cache::Cache::new(cache_bytes)),
             downloaded: watch::channel(()).0,
             counts: Counts::default(),
+            missing: Mutex::default(),
         })
     }
 
@@ -115,6 +120,11 @@ impl Diskless {
     /// Counts objects that were deleted.
     pub fn count_deleted(&self, objects: usize) {
         count(&self.counts.deleted, objects);
+    }
+
+    /// Sets the number of objects that stay because the cluster has not recorded them.
+    pub fn set_unknown(&self, objects: u64) {
+        self.counts.unknown.store(objects, Ordering::Relaxed);
     }
 
     /// Its metrics.
@@ -175,6 +185,11 @@ impl Diskless {
                 "vltava_diskless_cache_bytes",
                 "Bytes of shared objects in the cache.",
                 cached as f64,
+            ),
+            Family::gauge(
+                "vltava_diskless_unknown_objects",
+                "Shared objects that stay because this cluster has not recorded them.",
+                value(&counts.unknown),
             ),
         ];
         let counters =

@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::cache::Looked;
+use super::collector::TROUBLE_LASTS;
 use super::{Diskless, count};
 use crate::archive::{self, Feed};
 use crate::blocking::spawn_blocking;
@@ -30,6 +31,10 @@ const AHEAD_MAX: usize = 8;
 const RANGES_MAX: usize = 16;
 /// So many bytes of a log are read at once.
 const STORED_BYTES_MAX: usize = 256 << 10;
+
+/// The ways in which an object that a log refers to gets lost.
+const WHY_MISSING: &str = "If these disks are an old copy, the cluster has deleted the object since: such a copy is no \
+                           backup of diskless topics. Otherwise the store has lost it, or a lifecycle rule has deleted it";
 
 /// The first batches of a read.
 #[derive(Debug, Default)]
@@ -170,7 +175,16 @@ impl Diskless {
             Ok(bytes) => count(&self.counts.download_bytes, bytes.len()),
             Err(_) => count(&self.counts.download_errors, 1),
         }
-        found
+        let Err(archive::Error::NotFound(why)) = found else { return found };
+        *self.missing.lock() = Some((Instant::now(), object.path()));
+        Err(archive::Error::NotFound(format!("{why}. {WHY_MISSING}")))
+    }
+
+    /// A sentence about a missing object, if a read has met one a short time ago.
+    pub(crate) fn loss(&self) -> Option<String> {
+        let missing = self.missing.lock();
+        let (_, path) = missing.as_ref().filter(|(at, _)| at.elapsed() < TROUBLE_LASTS)?;
+        Some(format!("records of diskless topics cannot be read: {path} is missing. {WHY_MISSING}"))
     }
 
     /// The real form of all `batches`. Neighbours in an object need one request together.

@@ -112,7 +112,7 @@ impl Tier {
     /// The sentences about all that is wrong with it.
     pub fn troubles(&self) -> Vec<String> {
         let uploads = self.diskless.trouble();
-        self.troubles.lock().values().cloned().chain(uploads).collect()
+        self.troubles.lock().values().cloned().chain(uploads).chain(self.diskless.loss()).collect()
     }
 
     /// Sets the sentence about one kind of trouble; none if all is well.

@@ -331,6 +331,7 @@ accessors! {
     pub diskless_cache_bytes: i64 = "diskless.cache.bytes";
     pub diskless_linger_ms: i32 = "diskless.linger.ms";
     pub diskless_object_bytes: i32 = "diskless.object.bytes";
+    pub diskless_sweep_adopted_runs: list = "diskless.sweep.adopted.runs";
     pub diskless_sweep_interval_ms: i64 = "diskless.sweep.interval.ms";
     pub diskless_upload_timeout_ms: i32 = "diskless.upload.timeout.ms";
     pub encryption_keys_location: text = "encryption.keys.location";

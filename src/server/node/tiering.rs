@@ -20,7 +20,7 @@ use crate::remote_log::Tier;
 use crate::supervision::{Child, Handle};
 use crate::tiering::actor::Copier;
 use crate::tiering::reader_actor::MetadataReader;
-use crate::tiering::{MetadataSettings, Surroundings, Tiering};
+use crate::tiering::{MetadataSettings, Notes, Surroundings, Tiering};
 
 /// The directory of the cache, in the first log directory. Kafka knows the name.
 const CACHE_DIR: &str = "remote-log-index-cache";
@@ -36,10 +36,12 @@ pub(super) struct Opened {
     settings: MetadataSettings,
     /// The disk without a watch: neither the cache nor a snapshot takes a log directory offline.
     files: Arc<dyn Files>,
+    notes: Arc<Notes>,
 }
 
 impl Opened {
-    /// Checks the settings, and opens the store without a request to it. `store` stands in for that of the settings.
+    /// Checks the settings, and opens the store: without a request to it, unless its place has changed. `store` stands
+    /// in for that of the settings.
     pub(super) fn new(
         config: &Config,
         files: &Arc<dyn Files>,
@@ -63,7 +65,9 @@ impl Opened {
         let surroundings =
             archive::Surroundings { files: files.clone(), cache_dir, clock: clock.clone(), store };
         let storage = Archive::open(&of_store, surroundings).map_err(Error::Config)?;
-        Ok(Some(Self { storage, settings, files: files.clone() }))
+        let notes = Notes::open(files.clone(), config.log_dirs(), &storage);
+        let notes = Arc::new(notes.map_err(Error::Config)?);
+        Ok(Some(Self { storage, settings, files: files.clone(), notes }))
     }
 
     /// The handle for the node's replicas.
@@ -101,6 +105,7 @@ impl Opened {
             table: context.partitions.clone(),
             image: context.image.clone(),
             snapshots: (self.files, context.config.load().log_dirs().first()?.clone()),
+            notes: self.notes,
             readers: peers(),
             writers: peers(),
             forwarders: peers(),

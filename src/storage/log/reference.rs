@@ -184,44 +184,67 @@ pub(super) fn bytes_elsewhere(header: &BatchHeader, bytes: &[u8]) -> i64 {
 
 /// A set of shared objects. It is small because it keeps eight neighbours together.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Needs(BTreeMap<ObjectId, u128>);
+pub struct Needs {
+    /// The bits of each folder, by its first object.
+    folders: BTreeMap<ObjectId, u128>,
+    /// The highest number that was added of each run.
+    newest: BTreeMap<(NodeId, Uuid), u64>,
+}
 
 impl Needs {
     /// Adds an object, and its neighbours.
     pub fn add(&mut self, object: ObjectId) {
-        *self.0.entry(object.first_in_folder()).or_default() |= object.bit();
+        *self.folders.entry(object.first_in_folder()).or_default() |= object.bit();
+        self.note_newest(object);
+    }
+
+    fn note_newest(&mut self, object: ObjectId) {
+        let newest = self.newest.entry((object.node, object.run)).or_default();
+        *newest = object.number.max(*newest);
     }
 
     /// Adds all objects of another set.
     pub fn join(&mut self, other: &Self) {
-        for (first, bits) in &other.0 {
-            *self.0.entry(*first).or_default() |= *bits;
+        for (first, bits) in &other.folders {
+            *self.folders.entry(*first).or_default() |= *bits;
         }
+        other.newest().for_each(|object| self.note_newest(object));
     }
 
     /// Whether the set has an object.
     pub fn has(&self, object: ObjectId) -> bool {
-        self.0.get(&object.first_in_folder()).is_some_and(|bits| *bits & object.bit() != 0)
+        self.folders.get(&object.first_in_folder()).is_some_and(|bits| *bits & object.bit() != 0)
     }
 
     /// Whether the set has all objects in the folder of `object`.
     pub fn has_folder_of(&self, object: ObjectId) -> bool {
-        self.0.get(&object.first_in_folder()) == Some(&u128::MAX)
+        self.folders.get(&object.first_in_folder()) == Some(&u128::MAX)
     }
 
-    /// Appends 44 bytes for each folder: its first object, and its bits.
+    /// The last object that was added of each run: itself, and no neighbour.
+    pub fn newest(&self) -> impl Iterator<Item = ObjectId> {
+        self.newest.iter().map(|(&(node, run), &number)| ObjectId { node, run, number })
+    }
+
+    /// Appends 44 bytes for each folder: its first object, and its bits. Before them come the newest objects, in the
+    /// same form and without bits, so that they mean nothing to a reader that does not know them.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        for (first, bits) in &self.0 {
-            first.put(out);
-            out.put_u128(*bits);
+        let folders = self.folders.iter().map(|(first, bits)| (*first, *bits));
+        for (object, bits) in self.newest().map(|object| (object, 0)).chain(folders) {
+            object.put(out);
+            out.put_u128(bits);
         }
     }
 
     /// Reads the bytes of [`Needs::encode`].
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let folders = bytes.chunks(44).map(|mut folder| {
-            (folder.len() == 44).then(|| (ObjectId::take(&mut folder), folder.get_u128()))
-        });
-        folders.collect::<Option<_>>().map(Self)
+        let mut needs = Self::default();
+        for mut entry in bytes.chunks(44) {
+            match (entry.len() == 44).then(|| (ObjectId::take(&mut entry), entry.get_u128()))? {
+                (object, 0) => needs.note_newest(object),
+                (first, bits) => *needs.folders.entry(first).or_default() |= bits,
+            }
+        }
+        Some(needs)
     }
 }

@@ -147,8 +147,14 @@ impl Log {
         if limit < 0 {
             return Ok(());
         }
+        let is_copying = self.copying().is_some();
         self.delete_front(now, done, |segment, _| {
-            Ok(now.saturating_sub(segment.newest_or_modified()?) > limit)
+            // One record from the future must not keep a log on the disk. Its copy keeps it for its whole time.
+            let newest = match is_copying {
+                true => segment.past_or_modified(now)?,
+                false => segment.newest_or_modified()?,
+            };
+            Ok(now.saturating_sub(newest) > limit)
         })
     }
 

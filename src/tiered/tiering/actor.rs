@@ -13,10 +13,8 @@ use actix::{Actor, ActorContext, AsyncContext, Context, Handler};
 
 use super::board::Failing;
 use super::copying::Failure;
-use super::machine::census::Namesakes;
 use super::machine::pace::backoff;
 use super::machine::schedule::Schedule;
-use super::sweeping::Round;
 use super::{Tiering, chance, duration};
 use crate::partition::replica::Replica;
 use crate::supervision::{DeathWatch, Stop};
@@ -27,16 +25,13 @@ const TICK_MS: [Millis; 2] = [10, 500];
 /// The comparisons that run at a time.
 const COMPARING_MAX: usize = 16;
 /// How often a warning is repeated.
-const WARNING_MS: Millis = 60_000;
+pub(super) const WARNING_MS: Millis = 60_000;
 /// Copying lags after ten intervals, but within these bounds.
 const LAG_MS: [Millis; 2] = [10_000, 300_000];
 /// How many times the longest pause a segment waits that cannot be copied. Each attempt reads all of it.
 const LASTING_PAUSES: Millis = 10;
 /// How often the catalogs are searched for deleted topics.
 const MISSING_EVERY_MS: Millis = 5_000;
-
-/// After so many rounds without a sweep of shared objects, the node's status tells of it.
-const SWEEP_FAILURES_MAX: u32 = 6;
 
 /// The facts about a replica whose change makes it have a turn at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -279,7 +274,7 @@ impl Copier {
         let max_ms = config.remote_log_manager_task_retry_backoff_max_ms();
         let lasting_ms = max_ms.saturating_mul(LASTING_PAUSES);
         let (why, pauses) = match failure {
-            Failure::Passing(why) => {
+            Failure::Passing(why) | Failure::Refused(why) => {
                 (why, (config.remote_log_manager_task_retry_backoff_ms(), max_ms))
             }
             Failure::Lasting(why) => (why, (lasting_ms, lasting_ms)),
@@ -326,42 +321,6 @@ impl Copier {
             let pause_ms = copier.deleted.contains(&id).then(|| copier.interval_ms());
             copier.expiring.end(id, pause_ms, now);
             copier.begin_turns(ctx);
-        }));
-    }
-
-    /// Sweeps the shared objects of diskless topics after a pause, again and again. `before` is the result of the last
-    /// round that has ended well, and `failures` counts those since.
-    fn sweep_later(
-        &self,
-        before: Round,
-        mut namesakes: Namesakes,
-        failures: u32,
-        ctx: &mut Context<Self>,
-    ) {
-        let tiering = self.tiering.clone();
-        let sweeping = async move {
-            let pause_ms = tiering.tier().config.load().diskless_sweep_interval_ms();
-            tokio::time::sleep(duration(pause_ms)).await;
-            let swept = tiering.sweep_shared(&before, &mut namesakes).await;
-            (swept, before, namesakes)
-        };
-        ctx.spawn(wrap_future::<_, Self>(sweeping).map(move |ended, copier, ctx| {
-            let (swept, before, namesakes) = ended;
-            let (last, failures, why) = match swept {
-                Ok(round) => (round, 0, None),
-                Err(why) => (before, failures.saturating_add(1), Some(why)),
-            };
-            let why = why.filter(|_| failures >= SWEEP_FAILURES_MAX);
-            let trouble =
-                why.map(|why| format!("shared objects of diskless topics are not deleted: {why}"));
-            let now = copier.tiering.passed();
-            if let Some(text) = &trouble
-                && copier.may_warn("sweeping", now)
-            {
-                tracing::warn!("{text}");
-            }
-            copier.tiering.tier().set_trouble("sweeping", trouble);
-            copier.sweep_later(last, namesakes, failures, ctx);
         }));
     }
 
@@ -415,7 +374,9 @@ impl Actor for Copier {
     fn started(&mut self, ctx: &mut Self::Context) {
         self.tiering.board.clear();
         ctx.run_interval(duration(self.tick_ms()), Self::tick);
-        self.sweep_later(Round::default(), Namesakes::default(), 0, ctx);
+        let (sweeper, noter) = (self.tiering.clone(), self.tiering.clone());
+        ctx.spawn(wrap_future::<_, Self>(async move { sweeper.keep_sweeping().await }));
+        ctx.spawn(wrap_future::<_, Self>(async move { noter.keep_place_note().await }));
     }
 }
 
@@ -423,6 +384,7 @@ impl Handler<Stop> for Copier {
     type Result = ();
 
     fn handle(&mut self, _: Stop, ctx: &mut Self::Context) {
+        self.tiering.finish_notes();
         ctx.stop();
     }
 }

@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 use super::machine::ids;
 use super::machine::pace::deadline_ms;
 use super::{Tiering, duration};
-use crate::archive::NewCopy;
+use crate::archive::{Error as StoreError, NewCopy};
 use crate::error::Error;
 use crate::faults;
 use crate::log::epochs::{EpochEntry, Epochs};
@@ -34,8 +34,20 @@ const REFERENCE_MS: Millis = 20;
 pub(super) enum Failure {
     /// The next attempt may succeed.
     Passing(String),
-    /// The segment or the settings are at fault.
+    /// The store refuses a request until an operator acts.
+    Refused(String),
+    /// The segment, its shared objects or the settings are at fault.
     Lasting(String),
+}
+
+impl From<StoreError> for Failure {
+    fn from(error: StoreError) -> Self {
+        match error {
+            StoreError::Unavailable(why) => Self::Passing(why),
+            StoreError::Refused(why) | StoreError::Exists(why) => Self::Refused(why),
+            StoreError::NotFound(why) | StoreError::Damaged(why) => Self::Lasting(why),
+        }
+    }
 }
 
 impl Tiering {
@@ -63,7 +75,7 @@ impl Tiering {
             Ok(is_finished) => count(RemoteEvent::CopyBytes, if *is_finished { bytes } else { 0 }),
             Err(_) => count(RemoteEvent::CopyError, 1),
         }
-        if matches!(copied, Err(Failure::Lasting(_))) {
+        if matches!(copied, Err(Failure::Lasting(_) | Failure::Refused(_))) {
             self.let_expire(replica, &segment, end).await;
         }
         copied
@@ -200,7 +212,7 @@ impl Tiering {
         let copied = timeout(deadline, self.tier().storage.copy_fed(new, feed)).await;
         let copied = copied
             .map_err(|_| Failure::Passing(format!("the upload has not ended in {deadline:?}")))?;
-        let note = copied.map_err(|error| Failure::Passing(error.to_string()))?.custom_metadata;
+        let note = copied?.custom_metadata;
         copy.set_custom_metadata(note.as_deref());
         let (len, max) = (
             note.map_or(0, |note| note.len()),
@@ -214,17 +226,22 @@ impl Tiering {
         }
     }
 
-    /// Moves the log start past a segment that cannot be copied, once it is the first and beyond `retention.ms`.
-    /// Otherwise it would keep all later ones on the disk for ever.
+    /// Moves the log start past a segment that cannot be copied, once it is the first and beyond `retention.ms` or
+    /// `retention.bytes`. Otherwise it would keep all later ones on the disk for ever.
     async fn let_expire(&self, replica: &Replica, segment: &Segment, end: Offset) {
         let settings = replica.settings().log.clone();
         let age_ms = segment
             .newest_or_modified()
             .map_or(0, |newest| self.tier().clock.now().saturating_sub(newest));
-        if !settings.delete || settings.retention_ms < 0 || age_ms <= settings.retention_ms {
+        let base = segment.base_offset();
+        let segments = replica.open_view().map(|view| view.segments()).unwrap_or_default();
+        let later = segments.iter().filter(|one| one.base_offset() > base);
+        let later_bytes: u64 = later.map(|one| settings.counted_size(one)).sum();
+        let is_due = (0..age_ms).contains(&settings.retention_ms)
+            || u64::try_from(settings.retention_bytes).is_ok_and(|limit| later_bytes >= limit);
+        if !settings.delete || !is_due {
             return;
         }
-        let base = segment.base_offset();
         let expiring = replica.with_log(move |log| {
             let is_first = log.view().is_leader() && log.log_start_offset() >= base;
             is_first.then(|| log.delete_records(end))

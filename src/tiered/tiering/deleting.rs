@@ -101,12 +101,14 @@ impl Tiering {
             partition = id.partition,
             "the copies of a deleted topic are deleted"
         );
-        // No sweep will come here again. But the right to list is not needed for anything else.
+        // Nobody will look here again. But the right to list is not needed for anything else.
         if self.tier().config.load().remote_log_orphan_sweep_interval_ms() >= 0
             && let Ok(listed) = storage.list(topic, id.topic_id, id.partition).await
             && !listed.is_empty()
         {
-            drop(storage.delete(&listed.into_iter().map(|one| one.key).collect::<Vec<_>>()).await);
+            tracing::warn!(topic, topic_id = %id.topic_id, partition = id.partition, copies = listed.len(),
+                "remote storage has copies of a deleted topic that this cluster has not recorded: they stay. If no \
+                 other state of these disks needs them, delete the topic's folder in the store");
         }
         Ok(())
     }

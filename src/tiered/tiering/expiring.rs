@@ -5,10 +5,11 @@ use std::sync::atomic::Ordering;
 
 use super::machine::expiry::{self, Leader};
 use super::{Tiering, chance};
+use crate::archive::Error as StoreError;
 use crate::log::view::PartitionView;
 use crate::partition::replica::Replica;
-use crate::remote_log::{Copies, CopyState};
-use crate::types::Millis;
+use crate::remote_log::{Copies, CopyState, SegmentCopy};
+use crate::types::{Millis, Offset};
 
 impl Tiering {
     /// One round of a leader.
@@ -18,14 +19,23 @@ impl Tiering {
         };
         let Some(leader) = self.leader(replica, &view, &copies) else { return Ok(()) };
         let begun = self.passed();
-        let plan = expiry::plan(&copies, &leader, self.tier().clock.now());
+        let mut plan = expiry::plan(&copies, &leader, self.tier().clock.now());
+        let planning_ms = self.passed() - begun;
+        for copy in std::mem::take(&mut plan.doomed) {
+            let is_abandoned = copy.state == CopyState::Started
+                && copy.end_offset >= plan.log_start
+                && !leader.given_up.contains(&copy.id);
+            if !is_abandoned || self.is_incomplete(&copies, &copy).await {
+                plan.doomed.push(copy);
+            }
+        }
         let config = replica.settings().config.clone();
         self.board.change(&replica.id, |progress| {
             let stored = copies.iter().filter(|copy| copy.state != CopyState::Started);
             progress.stored =
                 (copies.iter().len() as u64, stored.map(|copy| u64::from(copy.size)).sum());
             progress.delete_lag = super::board::count(&plan.doomed);
-            progress.planning_ms = self.passed() - begun;
+            progress.planning_ms = planning_ms;
             progress.percents = [
                 percent(plan.total_bytes, config.retention_bytes),
                 percent(view.size(), config.local_retention().1),
@@ -42,8 +52,14 @@ impl Tiering {
             moved.map_err(|error| error.to_string())?;
             self.delete(&copies, &plan.doomed).await?;
         }
-        self.sweep(replica).await;
+        self.sweep(replica, leader.copied).await;
         Ok(())
+    }
+
+    /// Whether the store lacks the object that makes a copy count. If it has it, these disks may be an old copy, and a
+    /// later state of them may have finished the copy and deleted the segment. It stays until its records expire.
+    async fn is_incomplete(&self, copies: &Copies, copy: &SegmentCopy) -> bool {
+        matches!(self.tier().storage.size(&copies.key(copy)).await, Err(StoreError::NotFound(_)))
     }
 
     /// None unless this node leads, and the log was compared with the copies.
@@ -79,9 +95,9 @@ impl Tiering {
         })
     }
 
-    /// Deletes the old remains of copies that no record tells of. It lists only the objects under the id of this
-    /// topic, which no other cluster has.
-    async fn sweep(&self, replica: &Replica) {
+    /// Deletes the old remains of copies that no record tells of, if they begin below `copied`. It lists only the
+    /// objects under the id of this topic.
+    async fn sweep(&self, replica: &Replica, copied: Offset) {
         let (every_ms, now) =
             (self.tier().config.load().remote_log_orphan_sweep_interval_ms(), self.passed());
         let is_due = self.board.change(&replica.id, |progress| {
@@ -105,10 +121,10 @@ impl Tiering {
         };
         let Some(copies) = self.tier().copies(&id) else { return };
         let before = self.tier().clock.now().saturating_sub(every_ms.saturating_mul(2));
-        let (remains, whole) = expiry::orphans(listed, &copies, before);
+        let (remains, whole) = expiry::orphans(listed, &copies, before, copied);
         if let Some(first) = whole.first() {
             tracing::warn!(partition = %replica.name, copies = whole.len(), first = first.key.start_offset,
-                "remote storage has whole copies that the remote log metadata does not know: they stay");
+                "remote storage has copies that the remote log metadata does not know: they stay");
         }
         if !remains.is_empty() {
             let keys: Vec<_> = remains.into_iter().map(|one| one.key).collect();

@@ -11,7 +11,8 @@
 //!    records, and waits until they are read back.
 //! 3. [`actor`] gives the partitions their turns: `comparing` on every replica, `copying` and `expiring` on leaders,
 //!    `deleting` for topics that are gone or not tiered any more.
-//!    It also runs `sweeping`, which deletes the shared objects of diskless topics.
+//!    It also runs `sweeping`, which deletes the shared objects of diskless topics by the reports of `reporting`, with
+//!    the needs of `strays`, and keeps the files of `notes`.
 //! 4. `board` has each leader's progress, for metrics and warnings.
 //!
 //! # The life of a segment
@@ -29,6 +30,7 @@
 //! * The log start passes a copy before the copy is deleted.
 //! * A copy is deleted for a missing topic only when the metadata is known to be newer than the copy, and this
 //!   cluster has made the copy.
+//! * No object is deleted that this cluster has not recorded as its own: an old copy of the disks knows too little.
 //! * No record is written that a broker of Kafka would stop at.
 //! * Every wait for the store or the topic ends, and a failure is repeated for ever, with pauses.
 
@@ -39,20 +41,24 @@ mod copying;
 mod deleting;
 mod expiring;
 mod machine;
+mod notes;
 pub mod reader_actor;
 mod reading;
+mod reporting;
 mod settings;
 mod snapshot;
+mod strays;
 mod sweeping;
 mod writing;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
+pub use notes::Notes;
 pub use settings::MetadataSettings;
 
 use crate::coordinator::peers::Peers;
@@ -79,6 +85,8 @@ pub struct Surroundings {
     pub image: Arc<ArcSwap<Image>>,
     /// The file system, and the directory for snapshots of the remote log metadata.
     pub snapshots: (Arc<dyn Files>, PathBuf),
+    /// The broker's notes about its store.
+    pub notes: Arc<Notes>,
     /// Connections for reading the topic, where each request waits for records.
     pub readers: Peers,
     /// Connections for writing to it.
@@ -95,6 +103,8 @@ pub struct Tiering {
     pace: Mutex<machine::pace::Pace>,
     /// The partitions whose copies are all being deleted. None of them counts meanwhile.
     purging: Mutex<BTreeSet<TopicIdPartition>>,
+    /// When each problem of the sweeper was last logged.
+    warned_at: Mutex<BTreeMap<&'static str, Millis>>,
 }
 
 impl Tiering {
@@ -105,6 +115,7 @@ impl Tiering {
             board: Default::default(),
             pace: Mutex::default(),
             purging: Mutex::default(),
+            warned_at: Mutex::default(),
         })
     }
 

@@ -1,66 +1,127 @@
 //! Deletes the shared objects of diskless topics that no replica refers to.
 //!
 //! In each round a broker writes its report into the store, reads those of the others (`machine::census`), and lists
-//! its own objects. An object goes if two rounds in a row find it without a need. Objects of deleted topics, of failed
-//! uploads and of earlier runs need no rule of their own. The first living broker also sweeps for those that have left
-//! the cluster.
+//! its own objects. An object goes if the broker's ledger covers it (`machine::ledger`), and two rounds in a row find
+//! it without a need. Objects of deleted topics, of failed uploads and of earlier runs need no rule of their own. Those
+//! that the ledger does not cover are only reported. The first living broker also sweeps for those that have left the
+//! cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Tiering;
-use super::machine::census::{Assigned, Census, Namesakes, Report};
+use tokio::time::sleep;
+
+use super::actor::WARNING_MS;
+use super::machine::census::{Assigned, Census};
+use super::machine::ledger::Ledger;
+use super::reporting::{is_guarded, not_deleted};
+use super::{Tiering, duration};
 use crate::archive;
-use crate::blocking::spawn_blocking;
 use crate::config::{DISKLESS_ENABLE, is_true};
-use crate::error::Error;
-use crate::faults;
 use crate::log::reference::{Needs, ObjectId};
 use crate::metadata::Image;
 use crate::metadata::configs::ResourceType;
-use crate::partition::replica::Replica;
-use crate::types::{LeaderEpoch, NodeId, Offset, TopicIdPartition, Uuid};
+use crate::types::{Millis, NodeId, TopicIdPartition, Uuid};
 
-/// The largest report that is read.
-const REPORT_BYTES_MAX: usize = 64 << 20;
 /// One round finds about so many objects to delete at most.
 const UNNEEDED_MAX: usize = 200_000;
+/// After so many intervals without a sweep, the node's status tells of it.
+const FAILURES_MAX: u32 = 6;
+/// The first pause, and the longest between two looks for a first diskless replica.
+const EARLY_MS: [Millis; 2] = [100, 1_000];
+/// A crash leaves at most so many uploads of a run without a reference. More are a problem for the node's status.
+const CRASH_REMAINS_MAX: u64 = 128;
+/// With more runs in the ledger, those without objects are forgotten.
+const RUNS_MAX: usize = 1_000;
+/// The most runs that a message names.
+const NAMED_MAX: usize = 20;
+
+/// A folder in the store, and its first object.
+type Folder = (String, ObjectId);
 
 /// The result of a round.
 #[derive(Default)]
-pub(super) struct Round {
+struct Round {
     census: Census,
     /// The objects that it has found without a need, and not deleted.
     unneeded: BTreeSet<ObjectId>,
+    /// The number of objects of each run that the ledger does not cover.
+    unknown: BTreeMap<(NodeId, Uuid), u64>,
 }
 
 impl Tiering {
+    /// Sweeps again and again. The first rounds with a diskless replica come soon, so that the ledger learns of the
+    /// references before any is deleted, and the store has a report of each run.
+    pub(super) async fn keep_sweeping(&self) {
+        let (mut last, mut failures) = (Round::default(), 0u32);
+        let interval_ms = self.tier().config.load().diskless_sweep_interval_ms();
+        let (mut pause_ms, mut swept_at) = (EARLY_MS[0], self.passed());
+        let mut has_begun = false;
+        loop {
+            sleep(duration(pause_ms.min(interval_ms))).await;
+            let is_due = self.passed() - swept_at >= interval_ms;
+            has_begun = has_begun || self.node.table.all().iter().any(|one| one.is_diskless());
+            pause_ms = pause_ms.saturating_mul(2);
+            if !has_begun {
+                pause_ms = pause_ms.min(EARLY_MS[1]);
+                if !is_due {
+                    continue;
+                }
+            }
+            let why = match self.sweep_shared(&last).await {
+                Ok(round) => {
+                    (last, failures) = (round, 0);
+                    None
+                }
+                Err(why) => {
+                    failures = failures.saturating_add(is_due.into());
+                    (failures >= FAILURES_MAX).then(|| not_deleted(&why))
+                }
+            };
+            self.set_problem("sweeping", why);
+            swept_at = if is_due { self.passed() } else { swept_at };
+        }
+    }
+
+    /// Sets a sentence for the node's status, and logs it now and then.
+    pub(super) fn set_problem(&self, kind: &'static str, text: Option<String>) {
+        if let Some(text) = &text {
+            let (mut warned_at, now) = (self.warned_at.lock(), self.passed());
+            if warned_at.get(kind).is_none_or(|at| now - at >= WARNING_MS) {
+                warned_at.insert(kind, now);
+                tracing::warn!("{text}");
+            }
+        }
+        self.tier().set_trouble(kind, text);
+    }
+
     /// One round. `before` is the result of the last one. Error: the reason why nothing more can be deleted.
-    pub(super) async fn sweep_shared(
-        &self,
-        before: &Round,
-        namesakes: &mut Namesakes,
-    ) -> Result<Round, String> {
+    async fn sweep_shared(&self, before: &Round) -> Result<Round, String> {
         let (diskless, storage) = (&self.tier().diskless, &self.tier().storage);
         // Before the logs are read: they have all references to earlier objects of this run.
         let unsettled = diskless.first_unsettled();
-        namesakes.rounds += 1;
-        let own = Report { stamp: (unsettled.run, namesakes.rounds), ..self.own_report().await };
-        // Before the report is written over that of a namesake. The others need the report even if this fails.
-        let folders = self.own_folders(unsettled.run, namesakes).await;
-        if !own.replicas.is_empty() || !folders.as_ref().is_ok_and(Vec::is_empty) {
-            let path = self.report_path(self.node.node_id);
-            storage.put_shared(&path, own.encode().into()).await.map_err(text)?;
-        }
-        let folders = folders?;
-        if folders.is_empty() {
+        let mut own = self.own_report().await;
+        let folders = match self.shared_folders().await {
+            // Tiered storage alone needs no permission to list objects.
+            Err(_) if assigned(&self.node.image.load()).is_empty() => Ok(Vec::new()),
+            listed => listed.map_err(text),
+        };
+        if own.replicas.is_empty() && folders.as_ref().is_ok_and(Vec::is_empty) {
+            self.report_unknown(&Round::default(), before, &Ledger::default());
             return Ok(Round::default());
         }
+        own.needs.join(&self.needs_of_strays().await?);
+        // The others need the report even if the list has failed.
+        self.publish(&mut own, unsettled).await?;
+        let folders = folders?;
         // A broker that has just started may not know all topics yet.
         self.confirm_deleted(Vec::new()).await?;
         let image = self.node.image.load_full();
         let assigned = assigned(&image);
         let mut reports = self.reports(&image, &assigned).await.map_err(text)?;
         reports.insert(self.node.node_id, own);
+        let mut needs = Needs::default();
+        reports.values().for_each(|report| needs.join(&report.needs));
+        let ledger = self.learn(&needs, unsettled.run).await?;
         let late = |(node, id, _): Assigned| {
             let topic = image.topics.name(id.topic_id).map_or("", |name| name);
             format!("broker {node} has no current report on {topic}-{}", id.partition)
@@ -68,150 +129,123 @@ impl Tiering {
         let census = Census::of(&assigned, &reports).map_err(late)?;
         let is_confirmed =
             !before.unneeded.is_empty() && census.confirms(&before.census).map_err(late)?;
-        let (needs, mut unneeded) = (&census.needs, BTreeSet::<ObjectId>::new());
-        for (folder, first) in folders {
-            let is_gone = image.cluster.broker(first.node).is_none()
-                && assigned.iter().all(|(node, ..)| *node != first.node);
-            let may_sweep = is_gone || first.node == self.node.node_id;
-            if !may_sweep || needs.has_folder_of(first) || unneeded.len() >= UNNEEDED_MAX {
-                continue;
-            }
-            let names = storage.list_shared(&folder).await.map_err(text)?.objects;
-            let objects = names
-                .iter()
-                .filter_map(|name| Some(ObjectId { number: name.parse().ok()?, ..first }));
-            let is_settled =
-                |one: &ObjectId| one.run != unsettled.run || one.number < unsettled.number;
-            unneeded.extend(objects.filter(is_settled).filter(|one| !needs.has(*one)));
+        let may_sweep = |node: NodeId| {
+            let is_gone = image.cluster.broker(node).is_none()
+                && assigned.iter().all(|(holder, ..)| *holder != node);
+            is_gone || node == self.node.node_id
+        };
+        let mut round = Round { census, ..Round::default() };
+        for folder in folders.iter().filter(|(_, first)| may_sweep(first.node)) {
+            self.look_into(folder, (&ledger, unsettled), &mut round).await.map_err(text)?;
         }
+        self.report_unknown(&round, before, &ledger);
         if is_confirmed {
-            let doomed = unneeded.intersection(&before.unneeded);
+            let doomed = round.unneeded.intersection(&before.unneeded);
             let doomed: Vec<_> = doomed.map(|one| diskless.path_of(*one)).collect();
             diskless.count_deleted(storage.delete_shared(&doomed).await.map_err(text)?);
-            unneeded.retain(|one| !before.unneeded.contains(one));
+            round.unneeded.retain(|one| !before.unneeded.contains(one));
         }
-        Ok(Round { census, unneeded })
+        self.shorten(&ledger, unsettled.run).await?;
+        Ok(round)
     }
 
-    fn report_path(&self, node: NodeId) -> String {
-        format!("{}/reports/{node}", self.node.cluster_id)
+    /// Records the objects that any broker's logs refer to, and gives the ledger. So a broker with a new disk learns
+    /// its earlier runs, and all learn those of one that may never come back.
+    async fn learn(&self, needs: &Needs, own_run: Uuid) -> Result<Ledger, String> {
+        let referred: Vec<_> = needs.newest().filter(|one| one.run != own_run).collect();
+        let learning = self.change_ledger(move |ledger| {
+            referred.into_iter().for_each(|object| ledger.cover_referred(object));
+            ledger.clone()
+        });
+        learning.await
     }
 
-    /// The report about all diskless replicas that can be read.
-    async fn own_report(&self) -> Report {
-        let incarnation = incarnation(&self.node.image.load(), self.node.node_id);
-        let mut report = Report { incarnation, ..Report::default() };
-        for replica in self.node.table.all().iter().filter(|replica| replica.is_diskless()) {
-            if let Some((state, needs)) = needs_of(replica).await {
-                report.replicas.insert(replica.id, state);
-                report.needs.join(&needs);
-            }
-        }
-        report
-    }
-
-    /// The folders to sweep. Error: also if they may have the objects of another cluster.
-    async fn own_folders(
+    /// Adds the objects of a folder that have no need to the round.
+    async fn look_into(
         &self,
-        run: Uuid,
-        namesakes: &mut Namesakes,
-    ) -> Result<Vec<(String, ObjectId)>, String> {
-        let folders = match self.shared_folders().await {
-            // Tiered storage alone needs no permission to list objects.
-            Err(_) if assigned(&self.node.image.load()).is_empty() => return Ok(Vec::new()),
-            listed => listed.map_err(text)?,
-        };
-        let nodes: BTreeSet<NodeId> = folders.iter().map(|(_, first)| first.node).collect();
-        let mut found = BTreeMap::new();
-        for node in nodes {
-            if let Some(report) = self.report_of(node).await.map_err(text)? {
-                found.insert(node, report.stamp);
+        (folder, first): &Folder,
+        (ledger, unsettled): (&Ledger, ObjectId),
+        round: &mut Round,
+    ) -> Result<(), archive::Error> {
+        let needs = &round.census.needs;
+        if needs.has_folder_of(*first) || round.unneeded.len() >= UNNEEDED_MAX {
+            return Ok(());
+        }
+        let is_adopted = self.adopted_runs().contains(&first.run) || !is_guarded();
+        for name in self.tier().storage.list_shared(folder).await?.objects {
+            let Ok(number) = name.parse() else { continue };
+            let (object, is_running) = (ObjectId { number, ..*first }, first.run == unsettled.run);
+            if needs.has(object) || is_running && number >= unsettled.number {
+                continue;
+            }
+            if ledger.covers(object) || is_adopted {
+                round.unneeded.insert(object);
+            } else if !is_running {
+                *round.unknown.entry((first.node, first.run)).or_default() += 1;
             }
         }
-        namesakes.check(run, found).map_err(|node| {
-            format!("another process writes reports as broker {node}: does a cluster with this id share the prefix?")
-        })?;
-        Ok(folders)
+        Ok(())
     }
 
-    /// The report of a broker in the store; none if it is missing or damaged.
-    async fn report_of(&self, node: NodeId) -> Result<Option<Report>, archive::Error> {
-        let path = self.report_path(node);
-        match self.tier().storage.get_shared(&path, REPORT_BYTES_MAX).await {
-            Ok(bytes) => Ok(Report::decode(&bytes)),
-            Err(archive::Error::NotFound(_)) => Ok(None),
-            Err(error) => Err(error),
+    fn report_unknown(&self, round: &Round, before: &Round, ledger: &Ledger) {
+        let count: u64 = round.unknown.values().sum();
+        self.tier().diskless.set_unknown(count);
+        let runs = round.unknown.keys().take(NAMED_MAX).map(|(_, run)| run.to_string());
+        let text = format!(
+            "{count} shared objects stay, because this cluster has not recorded them. A crash leaves a few; a later \
+             state of these disks, or another cluster with this id, may need them. To delete them, add their runs to \
+             diskless.sweep.adopted.runs: {}",
+            runs.collect::<Vec<_>>().join(",")
+        );
+        let is_problem = round.unknown.iter().any(|((node, run), objects)| {
+            *objects > CRASH_REMAINS_MAX || !ledger.has_run(*node, *run)
+        });
+        if !is_problem && count > 0 && round.unknown != before.unknown {
+            tracing::warn!("{text}");
         }
+        self.set_problem("unknown objects", is_problem.then_some(text));
     }
 
-    /// The folders that this broker may have to sweep, each with its first object.
-    async fn shared_folders(&self) -> Result<Vec<(String, ObjectId)>, archive::Error> {
-        let (storage, cluster) = (&self.tier().storage, &self.node.cluster_id);
+    /// Forgets the runs that have no objects any more, if the ledger is long.
+    async fn shorten(&self, ledger: &Ledger, own_run: Uuid) -> Result<(), String> {
+        if ledger.writers().len() <= RUNS_MAX {
+            return Ok(());
+        }
+        for node in ledger.writers().collect::<BTreeSet<_>>() {
+            let folders = self.folders_of(node).await.map_err(text)?;
+            let kept: Vec<_> =
+                folders.iter().map(|(_, first)| first.run).chain([own_run]).collect();
+            self.change_ledger(move |ledger| ledger.forget_runs(node, &kept)).await?;
+        }
+        Ok(())
+    }
+
+    /// The folders that this broker may have to sweep.
+    async fn shared_folders(&self) -> Result<Vec<Folder>, archive::Error> {
         let (image, mut nodes) = (self.node.image.load_full(), vec![self.node.node_id]);
         if image.cluster.alive_brokers().map(|broker| broker.id).min() == Some(self.node.node_id) {
-            let names = storage.list_shared(cluster).await?.folders;
+            let names = self.tier().storage.list_shared(&self.node.cluster_id).await?.folders;
             let writers = names.iter().filter_map(|name| name.parse::<NodeId>().ok());
             nodes.extend(writers.filter(|node| image.cluster.broker(*node).is_none()));
         }
         let mut folders = Vec::new();
         for node in nodes {
-            for name in storage.list_shared(&format!("{cluster}/{node}")).await?.folders {
-                if let Some(first) = ObjectId::of_folder(node, &name) {
-                    folders.push((format!("{cluster}/{node}/{name}"), first));
-                }
-            }
+            folders.extend(self.folders_of(node).await?);
         }
         Ok(folders)
     }
 
-    /// The reports of the brokers with `assigned` replicas, as far as they are there and of their present incarnations.
-    async fn reports(
-        &self,
-        image: &Image,
-        assigned: &[Assigned],
-    ) -> Result<BTreeMap<NodeId, Report>, archive::Error> {
-        let nodes: BTreeSet<NodeId> = assigned.iter().map(|(node, ..)| *node).collect();
-        let mut reports = BTreeMap::new();
-        for node in nodes.into_iter().filter(|node| *node != self.node.node_id) {
-            let report = self.report_of(node).await?;
-            let report = report.filter(|report| report.incarnation == incarnation(image, node));
-            reports.extend(report.map(|report| (node, report)));
-        }
-        Ok(reports)
+    async fn folders_of(&self, node: NodeId) -> Result<Vec<Folder>, archive::Error> {
+        let above = format!("{}/{node}", self.node.cluster_id);
+        let names = self.tier().storage.list_shared(&above).await?.folders;
+        let folder =
+            |name: &String| Some((format!("{above}/{name}"), ObjectId::of_folder(node, name)?));
+        Ok(names.iter().filter_map(folder).collect())
     }
-}
-
-fn incarnation(image: &Image, node: NodeId) -> Uuid {
-    image.cluster.broker(node).map_or(Uuid::ZERO, |broker| broker.incarnation_id)
 }
 
 fn text(error: archive::Error) -> String {
     error.to_string()
-}
-
-/// The objects that a replica's segments refer to, with the leader epoch and the high watermark. None if the log cannot
-/// be read, or the epoch has changed meanwhile.
-async fn needs_of(replica: &Replica) -> Option<((LeaderEpoch, Offset), Needs)> {
-    // In the partition's actor, so that no append of an earlier epoch is under way.
-    let seen = replica.with_log(|log| {
-        (log.view().leader_epoch(), log.view().high_watermark(), log.view().segments())
-    });
-    let (epoch, committed, segments) = seen.await.ok()?;
-    let spared = usize::from(faults::is_planted("needed-object-swept"));
-    let reading = spawn_blocking(move || -> Result<Needs, Error> {
-        let mut needs = Needs::default();
-        for segment in segments.iter().rev().skip(spared) {
-            segment.add_needs(&mut needs)?;
-        }
-        Ok(needs)
-    });
-    match reading.await.ok()? {
-        Ok(needs) => (replica.leader_epoch() == epoch).then_some(((epoch, committed), needs)),
-        Err(error) => {
-            tracing::warn!(partition = %replica.name, %error, "the references of a log cannot be read");
-            None
-        }
-    }
 }
 
 /// All replicas of diskless topics.

@@ -32,6 +32,8 @@ pub static OWN: &[Key] = keys! {
         "How long a shared object collects batches. Less is quicker, and costs more requests.";
     "diskless.object.bytes": Int = "8388608", Between(1, 268_435_456), Low, ReadOnly,
         "Size at which a shared object is written before its time.";
+    "diskless.sweep.adopted.runs": List = "", List, Low, ClusterWide,
+        "Runs of brokers that this cluster has not recorded, and whose shared objects it may delete all the same.";
     "diskless.sweep.interval.ms": Long = "600000", AtLeast(100), Low, ReadOnly,
         "How often a broker looks for shared objects that no replica needs.";
     "diskless.upload.timeout.ms": Int = "15000", AtLeast(1), Low, ReadOnly,

@@ -107,6 +107,14 @@ impl Segment {
         *self.newest.lock() = Some(newest);
     }
 
+    /// The same as [`Segment::newest_or_modified`], but a timestamp after `now` counts as none.
+    pub(in crate::log) fn past_or_modified(&self, now: Millis) -> Result<Millis, Error> {
+        match self.newest_or_modified()? {
+            newest if newest > now => Ok(self.place.files.modified(&self.path(names::LOG))?),
+            newest => Ok(newest),
+        }
+    }
+
     /// The newest timestamp, or the time of the file's last change if no record has one.
     pub fn newest_or_modified(&self) -> Result<Millis, Error> {
         match self.newest()?.timestamp {

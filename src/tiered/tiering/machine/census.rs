@@ -17,8 +17,6 @@ use crate::wire::records::checksum;
 const VERSION: u8 = 0;
 const HEAD_BYTES: usize = 45;
 const REPLICA_BYTES: usize = 32;
-/// So many rounds delete nothing after a sign of another cluster.
-const PAUSED_ROUNDS: u32 = 12;
 
 /// The run of a broker, and the number of a round in it. No two reports have the same.
 pub(crate) type Stamp = (Uuid, u64);
@@ -143,38 +141,6 @@ impl Census {
     }
 }
 
-/// Notices another cluster with the same id in the store, such as one that was started from copies of the disks. Its
-/// objects look unneeded here. The sign of it is a new report in the name of a broker that this one sweeps for.
-#[derive(Debug, Default)]
-pub(crate) struct Namesakes {
-    /// The number of rounds so far.
-    pub(crate) rounds: u64,
-    /// The reports of the last round.
-    seen: BTreeMap<NodeId, Stamp>,
-    /// The broker of the last sign, and the rounds that are still paused.
-    paused: Option<(NodeId, u32)>,
-}
-
-impl Namesakes {
-    /// Takes the reports that a round has `found` for the brokers that `own_run` sweeps for. Error: nothing may be
-    /// deleted, because of the reports of this broker.
-    pub(crate) fn check(
-        &mut self,
-        own_run: Uuid,
-        found: BTreeMap<NodeId, Stamp>,
-    ) -> Result<(), NodeId> {
-        let sign = found.iter().find(|(node, stamp)| {
-            stamp.0 != own_run && self.seen.get(*node).is_some_and(|seen| seen != *stamp)
-        });
-        self.paused = match sign {
-            Some((node, _)) => Some((*node, PAUSED_ROUNDS)),
-            None => self.paused.filter(|(_, left)| *left > 1).map(|(node, left)| (node, left - 1)),
-        };
-        self.seen = found;
-        self.paused.map_or(Ok(()), |(node, _)| Err(node))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -216,20 +182,6 @@ mod tests {
             [0, 8, 16, 80].map(|number| needs.has(object(number))),
             [false, true, false, true]
         );
-    }
-
-    #[test]
-    fn reports_that_another_process_goes_on_writing_pause_the_deletions() {
-        let [own, earlier, other] = [1, 2, 3].map(|byte| Uuid::from_bytes([byte; 16]));
-        let mut namesakes = Namesakes::default();
-        let mut check =
-            |first: Stamp, gone: Stamp| namesakes.check(own, [(1, first), (9, gone)].into());
-        assert_eq!(check((earlier, 70), (other, 5)), Ok(()));
-        assert_eq!(check((own, 1), (other, 5)), Ok(()));
-        assert_eq!(check((own, 2), (other, 6)), Err(9));
-        assert_eq!(check((earlier, 71), (other, 6)), Err(1));
-        assert!((1..PAUSED_ROUNDS).all(|round| check((own, round.into()), (other, 6)) == Err(1)));
-        assert_eq!(check((own, 99), (other, 6)), Ok(()));
     }
 
     #[test]

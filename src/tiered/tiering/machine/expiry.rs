@@ -112,18 +112,19 @@ fn is_doomed(
     }
 }
 
-/// The copies in the store that the metadata does not know, and that have not changed since `before`: those that lack
-/// a part, and the whole ones. The whole ones are never deleted, because after a loss of the metadata they are all
-/// that is left.
+/// The copies in the store that the metadata does not know, and that have not changed since `before`: the remains
+/// that may go, and the others. Remains lack a part, and begin below `copied`, where the records have a known copy or
+/// have expired. The others are never deleted: after a loss of the metadata they are all that is left.
 pub(crate) fn orphans(
     listed: Vec<Listed>,
     copies: &Copies,
     before: Millis,
+    copied: Offset,
 ) -> (Vec<Listed>, Vec<Listed>) {
     let known: BTreeSet<_> = copies.iter().map(|copy| copy.id).collect();
     let unknown =
         listed.into_iter().filter(|one| one.modified < before && !known.contains(&one.key.id));
-    unknown.partition(|one| !one.is_complete)
+    unknown.partition(|one| !one.is_complete && one.key.start_offset < copied)
 }
 
 #[cfg(test)]
@@ -263,7 +264,8 @@ mod tests {
         };
         let all =
             vec![listed(1, false, 0), listed(2, false, 0), listed(3, false, 9), listed(4, true, 0)];
-        let (remains, whole) = orphans(all, &known, 5);
+        assert_eq!(orphans(all.clone(), &known, 5, 0).0, []);
+        let (remains, whole) = orphans(all, &known, 5, 10);
         let names =
             |all: Vec<Listed>| all.iter().map(|one| one.key.id.as_bytes()[0]).collect::<Vec<_>>();
         assert_eq!((names(remains), names(whole)), (vec![2], vec![4]));

@@ -12,6 +12,9 @@ pub(super) mod expiry;
 // The ids of copies, which tell their cluster.
 pub(super) mod ids;
 
+// The shared objects that a broker knows to be its cluster's.
+pub(super) mod ledger;
+
 // The quota of copies, and the pauses after failures.
 pub(super) mod pace;
 

@@ -1,5 +1,7 @@
 //! A node with tiered storage, in simulated time: what it copies, what it deletes, and what it says when it cannot.
 
+mod safety;
+
 use std::future::Future;
 use std::path::Path;
 use std::sync::Arc;
@@ -51,8 +53,13 @@ const QUICK: [(&str, &str); 7] = [
     ("remote.log.manager.task.retry.backoff.max.ms", "1000"),
 ];
 
-const AWAY: Faults =
-    Faults { delay_max: Duration::ZERO, busy_percent: 0, lost_percent: 0, is_away: true };
+const AWAY: Faults = Faults {
+    delay_max: Duration::ZERO,
+    busy_percent: 0,
+    lost_percent: 0,
+    forgetful_percent: 0,
+    is_away: true,
+};
 const IP: [u8; 4] = [10, 0, 0, 1];
 
 fn simulate<F: Future<Output = ()>>(test: impl FnOnce() -> F) {
@@ -205,6 +212,13 @@ impl Site {
         answer.error_message.filter(|_| answer.error_code != 0)
     }
 
+    async fn delete_topic(&self) {
+        let topic = DeleteTopicState { name: Some("t".to_owned()), ..Default::default() };
+        let request =
+            DeleteTopicsRequest { topics: vec![topic], timeout_ms: 5_000, ..Default::default() };
+        self.node().ask(&request, 6).await.expect("an answer");
+    }
+
     /// The troubles that `vltava status` would show.
     async fn troubles(&self) -> String {
         let answer =
@@ -315,13 +329,7 @@ fn the_copies_of_a_deleted_topic_go_even_if_its_leader_dies() {
             let mut site = Site::new(&[], &[]).await;
             site.write(2).await;
             site.until_starts((0, 2)).await;
-            let topic = DeleteTopicState { name: Some("t".to_owned()), ..Default::default() };
-            let request = DeleteTopicsRequest {
-                topics: vec![topic],
-                timeout_ms: 5_000,
-                ..Default::default()
-            };
-            site.node().ask(&request, 6).await.expect("an answer");
+            site.delete_topic().await;
             let begun = site.clock.monotonic();
             if dies {
                 site.kill().await;
@@ -442,13 +450,16 @@ fn the_sweep_deletes_remains_and_nothing_of_other_topics() {
         site.write(1).await;
         site.until_stored(&[0]).await;
         let ours = site.node().image().topics.id("t").expect("it exists");
-        let orphan = |topic_id| format!("t-{topic_id}/0/{:020}-{}.log", 5, Uuid::random());
-        let [remains, foreign] = [ours, Uuid::random()].map(orphan);
-        [&remains, &foreign].iter().for_each(|key| site.store.set_object(key, Some("half".into())));
+        let orphan = |(id, at)| format!("t-{id}/0/{at:020}-{}.log", Uuid::random());
+        let [remains, others @ ..] = [(ours, 0), (ours, 5), (Uuid::random(), 0)].map(orphan);
+        for key in others.iter().chain([&remains]) {
+            site.store.set_object(key, Some("half".into()));
+        }
         let planted = site.clock.monotonic();
         eventually("the remains are swept", || site.store.object(&remains).is_none()).await;
         assert!(site.clock.monotonic() - planted >= 4_000, "it might have been an upload");
-        assert!(site.store.object(&foreign).is_some() && site.store.keys().len() == 4);
+        assert!(others.iter().all(|key| site.store.object(key).is_some()));
+        assert_eq!(site.store.keys().len(), 5);
     });
 }
 
