@@ -66,7 +66,7 @@ impl Move {
             Cause::Gone => format!("broker {} is gone", self.from),
             Cause::Failed => format!("a log directory of broker {} has failed", self.from),
             Cause::Disk => format!("a disk of broker {} is too full", self.from),
-            Cause::Empty => format!("broker {} is new and lacks its share", self.to),
+            Cause::Empty => format!("broker {} lacks its share", self.to),
             Cause::Load => format!("broker {} has much more traffic than the average", self.from),
         }
     }

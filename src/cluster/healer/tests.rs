@@ -416,3 +416,76 @@ fn plans_for_a_cluster_of_forty_brokers_are_complete() {
         assert_eq!(lines.iter().filter(|line| line.kind == Kind::Suggests).count(), 100);
     }
 }
+
+/// Two replicas of each partition in each of two sites, and the new broker 5 in `rack`.
+fn stretched(rack: &str) -> Model {
+    let mut model = Model::new(&["a", "a", "b", "b"], 4);
+    model.set_serving(5, true);
+    let broker = model.view.layout.brokers.entry(5).or_default();
+    broker.rack = (!rack.is_empty()).then(|| rack.to_owned());
+    model
+}
+
+fn sources(model: &Model) -> BTreeSet<NodeId> {
+    model.begun.iter().map(|(_, from, _)| *from).collect()
+}
+
+#[test]
+fn a_new_broker_takes_no_replica_of_the_other_site() {
+    let mut model = stretched("b");
+    model.run(30);
+    assert_eq!((sources(&model), model.held(5)), ([3, 4].into(), 16));
+    model.assert_whole();
+
+    crate::faults::plant_here(Some("healer-counts-racks"));
+    let mut mistaken = stretched("b");
+    mistaken.run(30);
+    crate::faults::plant_here(None);
+    assert!(sources(&mistaken).contains(&1) || !cfg!(debug_assertions));
+}
+
+#[test]
+fn a_broker_without_a_rack_is_no_third_site() {
+    let mut model = stretched("");
+    model.run(10);
+    assert!(model.begun.is_empty() && model.says(Kind::Stuck, "has no rack"));
+}
+
+#[test]
+fn a_lost_replica_is_not_replaced_in_the_other_site() {
+    for is_registered in [true, false] {
+        let mut model = stretched("b");
+        model.set_serving(1, false);
+        model.view.layout.brokers.retain(|id, _| is_registered || *id != 1);
+        model.run(30);
+        assert!(model.begun.is_empty() && model.says(Kind::Stuck, "fitting rack"));
+    }
+}
+
+#[test]
+fn a_move_that_has_become_unsafe_is_cancelled() {
+    let mut model = stretched("b");
+    model.is_slow = true;
+    model.step();
+    model.view.layout.brokers.entry(5).or_default().rack = Some("a".to_owned());
+    model.step();
+    assert_eq!(model.last.status.cancelled, 3);
+}
+
+#[test]
+fn a_broker_with_a_few_replicas_is_filled_unless_somebody_has_emptied_it() {
+    let mut model = Model::new(&[""; 3], 3);
+    model.set_serving(4, true);
+    let small = Layout::of(&[], &[&[4, 1, 2]]).partitions.into_values();
+    model.view.layout.partitions.extend(small.map(|one| (TopicPartition::new("small", 0), one)));
+    model.run(10);
+    assert_eq!(model.held(4), 18);
+
+    let wish = Wish { off: [4].into(), ..Wish::default() };
+    for (place, replicas) in plan(&model.view.layout, &wish).targets.into_iter().skip(1) {
+        let partition = model.view.layout.partitions.get_mut(&place).expect("it exists");
+        (partition.in_sync, partition.replicas) = (replicas.clone(), replicas);
+    }
+    model.run(10);
+    assert_eq!(model.held(4), 1);
+}

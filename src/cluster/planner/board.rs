@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::layout::Layout;
+use super::racks::{Rack, Racks, Shift};
 use crate::types::{NodeId, TopicPartition};
 
 /// Smaller differences of bytes between two brokers are not worth a move.
@@ -12,13 +13,17 @@ const GAP_MIN: u64 = 64 << 20;
 const GAP_PART: u64 = 5;
 
 /// The racks to which no replica of a broker can go. Without this, each move would search all brokers of other racks.
-type Closed = BTreeMap<NodeId, Vec<Option<usize>>>;
+type Closed = BTreeMap<NodeId, Vec<Option<Rack>>>;
 
 /// A partition with its planned replicas.
 #[derive(Debug)]
 pub(super) struct Placed<'a> {
     pub(super) name: &'a TopicPartition,
     pub(super) replicas: Vec<NodeId>,
+    /// Those that are not in sync.
+    lagging: Vec<NodeId>,
+    /// The most replicas that one rack may get, by the placement before the first move.
+    limit: usize,
     bytes: u64,
     /// The number of its topic.
     topic: usize,
@@ -40,18 +45,15 @@ pub(crate) struct Board<'a> {
     partitions: Vec<Placed<'a>>,
     /// The brokers that replicas may move to.
     open: BTreeSet<NodeId>,
-    /// The numbers of the racks.
-    racks: BTreeMap<NodeId, usize>,
+    racks: Racks,
+    /// The bytes that brokers can still take, as far as that is known.
+    room: BTreeMap<NodeId, u64>,
     loads: BTreeMap<NodeId, Load>,
 }
 
 impl<'a> Board<'a> {
     pub(crate) fn new(layout: &'a Layout, open: BTreeSet<NodeId>) -> Self {
-        let names: Vec<_> = layout.brokers.values().map(|broker| broker.rack.as_deref()).collect();
-        let racks = layout.brokers.iter().filter_map(|(id, broker)| {
-            let own = broker.rack.as_deref()?;
-            Some((*id, names.iter().position(|name| *name == Some(own))?))
-        });
+        let racks = Racks::new(layout);
         // The partitions of a topic follow each other.
         let (mut topic, mut latest) = (0, "");
         let mut placed = Vec::with_capacity(layout.partitions.len());
@@ -59,13 +61,15 @@ impl<'a> Board<'a> {
             topic += usize::from(name.topic != latest);
             latest = &name.topic;
             let (replicas, bytes) = (partition.replicas.clone(), partition.bytes);
-            placed.push(Placed { name, replicas, bytes, topic });
+            let (lagging, limit) = (partition.lagging(), racks.limit(&replicas));
+            placed.push(Placed { name, replicas, lagging, limit, bytes, topic });
         }
         let mut board = Self {
             partitions: placed,
             loads: open.iter().map(|id| (*id, Load::default())).collect(),
             open,
-            racks: racks.collect(),
+            racks,
+            room: layout.room.clone(),
         };
         for index in 0..board.partitions.len() {
             for id in board.partitions[index].replicas.clone() {
@@ -104,6 +108,9 @@ impl<'a> Board<'a> {
         }
         self.release(index, from);
         self.hold(index, to);
+        // The replica that leaves makes no room: it stays until its move has ended.
+        let bytes = self.partitions[index].bytes;
+        self.room.entry(to).and_modify(|room| *room = room.saturating_sub(bytes));
     }
 
     /// The indices of a broker's partitions, which count the partitions of the layout.
@@ -119,34 +126,33 @@ impl<'a> Board<'a> {
         self.loads.get(&id).map_or(0, |load| load.bytes)
     }
 
-    /// The number of racks of a partition once its replica has moved.
-    fn racks_after(&self, index: usize, from: NodeId, to: NodeId) -> usize {
-        let replicas = &self.partitions[index].replicas;
-        if self.racks.is_empty() {
-            return replicas.len().min(1);
-        }
-        let rack = |id: &NodeId| self.racks.get(if *id == from { &to } else { id });
-        let is_first = |(at, id): &(usize, &NodeId)| {
-            let own = rack(id);
-            replicas[..*at].iter().all(|earlier| rack(earlier) != own)
-        };
-        replicas.iter().enumerate().filter(is_first).count()
-    }
-
-    fn racks(&self, index: usize) -> usize {
-        self.racks_after(index, -1, -1)
+    fn shift(&self, index: usize, from: NodeId, to: NodeId) -> Shift<'_> {
+        let Placed { replicas, lagging, .. } = &self.partitions[index];
+        Shift { replicas, lagging, from, to }
     }
 
     fn has(&self, index: usize, id: NodeId) -> bool {
         self.partitions[index].replicas.contains(&id)
     }
 
+    fn can_take(&self, index: usize, to: NodeId) -> bool {
+        !self.has(index, to)
+            && self.room.get(&to).is_none_or(|room| self.partitions[index].bytes <= *room)
+    }
+
+    /// Whether a replica may move for the sake of balance.
     pub(crate) fn may_move(&self, index: usize, from: NodeId, to: NodeId) -> bool {
-        !self.has(index, to) && self.racks_after(index, from, to) >= self.racks(index)
+        self.can_take(index, to) && self.racks.keeps_spread(self.shift(index, from, to))
+    }
+
+    /// Whether `to` may get a replica that is lost, or must leave.
+    pub(crate) fn may_replace(&self, index: usize, from: NodeId, to: NodeId) -> bool {
+        let limit = self.partitions[index].limit;
+        self.can_take(index, to) && self.racks.keeps_limit(self.shift(index, from, to), limit)
     }
 
     /// Empties brokers, the largest replicas first. Returns the partitions that no other broker can take.
-    pub(super) fn leave(&mut self, off: &BTreeSet<NodeId>) -> BTreeSet<usize> {
+    pub(super) fn leave(&mut self, off: &BTreeSet<NodeId>, ignores_racks: bool) -> BTreeSet<usize> {
         let held = |id: &NodeId| self.loads.get(id).map(|load| (*id, &load.held));
         let leaving = off.iter().filter_map(held);
         let mut leaving: Vec<(usize, NodeId)> =
@@ -154,7 +160,11 @@ impl<'a> Board<'a> {
         leaving.sort_by_key(|(index, id)| (Reverse(self.partitions[*index].bytes), *index, *id));
         let mut stuck = BTreeSet::new();
         for (index, from) in leaving {
-            match self.destination(index, from, |_| true) {
+            let fits = |to| match ignores_racks {
+                true => self.can_take(index, to),
+                false => self.may_replace(index, from, to),
+            };
+            match self.destination(index, from, fits) {
                 Some(to) => self.replace(index, from, to),
                 None => {
                     stuck.insert(index);
@@ -164,8 +174,8 @@ impl<'a> Board<'a> {
         stuck
     }
 
-    /// The best broker for a replica that must leave `from`, among those that `admits`: it gives the most racks, and
-    /// has the fewest replicas.
+    /// The best broker for a replica that must leave `from`, among those that `admits`: its rack has the fewest
+    /// replicas of the partition, and it has the fewest of all.
     pub(crate) fn destination(
         &self,
         index: usize,
@@ -174,29 +184,28 @@ impl<'a> Board<'a> {
     ) -> Option<NodeId> {
         let others = self.open.iter().copied().filter(|to| !self.has(index, *to) && admits(*to));
         others.min_by_key(|to| {
-            let racks = Reverse(self.racks_after(index, from, *to));
-            (racks, self.held(*to), self.bytes(*to), *to)
+            let beside = self.racks.beside(&self.partitions[index].replicas, from, *to);
+            (beside, self.held(*to), self.bytes(*to), *to)
         })
     }
 
-    /// Moves replicas that share a rack to racks without one.
+    /// Moves replicas that share a rack to racks with fewer of them.
     pub(super) fn spread_racks(&mut self) {
         for index in 0..self.partitions.len() {
-            while let Some((from, to)) = self.move_to_new_rack(index) {
+            while let Some((from, to)) = self.move_to_emptier_rack(index) {
                 self.replace(index, from, to);
             }
         }
     }
 
-    fn move_to_new_rack(&self, index: usize) -> Option<(NodeId, NodeId)> {
-        let now = self.racks(index);
+    fn move_to_emptier_rack(&self, index: usize) -> Option<(NodeId, NodeId)> {
         let replicas = &self.partitions[index].replicas;
-        if now == replicas.len() {
-            return None;
-        }
-        let others = || self.open.iter().filter(|to| !replicas.contains(to));
-        let moves = replicas.iter().flat_map(|from| others().map(move |to| (*from, *to)));
-        let better = moves.filter(|(from, to)| self.racks_after(index, *from, *to) > now);
+        let beside = |from: NodeId, id: NodeId| self.racks.beside(replicas, from, id);
+        let crowded = replicas.iter().filter(|id| !self.racks.is_empty() && beside(**id, **id) > 0);
+        let moves = crowded.flat_map(|from| self.open.iter().map(move |to| (*from, *to)));
+        let better = moves.filter(|(from, to)| {
+            beside(*from, *to) < beside(*from, *from) && self.may_move(index, *from, *to)
+        });
         better.min_by_key(|(from, to)| (self.held(*to), Reverse(self.held(*from)), *to, *from))
     }
 
@@ -226,7 +235,7 @@ impl<'a> Board<'a> {
         let is_target = |(count, id): &&(usize, NodeId)| *count < share && onto.contains(id);
         let targets = sources.iter().rev().filter(is_target);
         let targets: Vec<_> =
-            targets.map(|(count, id)| (*count, *id, self.racks.get(id).copied())).collect();
+            targets.map(|(count, id)| (*count, *id, self.racks.of(*id))).collect();
         for &(most, from) in &sources {
             let closed = closed.entry(from).or_default();
             for &(_, to, rack) in targets.iter().take_while(|(least, ..)| least + 2 <= most) {
@@ -236,7 +245,7 @@ impl<'a> Board<'a> {
                 if let Some(index) = self.choose(from, to, |_| true) {
                     return Some((index, from, to));
                 }
-                let loses = |index| self.racks_after(index, from, to) < self.racks(index);
+                let loses = |index| !self.racks.keeps_spread(self.shift(index, from, to));
                 if self.indices(from).into_iter().all(loses) {
                     closed.push(rack);
                 }

@@ -37,6 +37,13 @@ pub struct Partition {
     pub bytes: u64,
 }
 
+impl Partition {
+    /// The replicas that are not in sync.
+    pub(crate) fn lagging(&self) -> Vec<NodeId> {
+        self.replicas.iter().copied().filter(|id| !self.in_sync.contains(id)).collect()
+    }
+}
+
 /// See the module.
 #[derive(Clone, Debug, Default)]
 pub struct Layout {
@@ -46,6 +53,8 @@ pub struct Layout {
     pub partitions: BTreeMap<TopicPartition, Partition>,
     /// The brokers that take no new replicas (KIP-1066).
     pub cordoned: BTreeSet<NodeId>,
+    /// The free bytes of the brokers that have told them.
+    pub room: BTreeMap<NodeId, u64>,
     /// The controllers that vote, and whether each follows the active one.
     pub voters: BTreeMap<NodeId, bool>,
 }
@@ -125,6 +134,7 @@ impl Layout {
         };
         Self {
             cordoned: BTreeSet::new(),
+            room: BTreeMap::new(),
             brokers: (1..).zip(racks).map(broker).collect(),
             partitions: (0..).zip(replicas).map(partition).collect(),
             voters: BTreeMap::new(),

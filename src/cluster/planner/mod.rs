@@ -1,20 +1,23 @@
 //! Plans which replicas move when brokers come or go, or are loaded unevenly. Pure: equal layouts give equal plans.
 //!
 //! 1. Replicas leave the brokers that are to be emptied.
-//! 2. Partitions whose replicas could be in more racks get there.
+//! 2. Partitions whose replicas could be spread better over the racks are spread.
 //! 3. Replicas go from the brokers with the most to those with the fewest, until the numbers differ by one.
 //! 4. Where the bytes still differ much, a large replica is exchanged for a small one.
 //! 5. The preferred leaders are spread, by another order of the same replicas.
 //!
 //! If brokers come or go, only the steps for these are taken, and no other partition changes. No replica moves to a
-//! broker that does not serve, and no step but the first puts a partition into fewer racks. A partition without a
-//! leader stays as it is: nobody can copy its records, and its move would never end.
+//! broker that does not serve or lacks the room, and `racks` says which moves are safe. A partition without a leader
+//! stays as it is: nobody can copy its records, and its move would never end.
 //!
-//! The tools `rebalance` and `drain` take whole plans. The healer takes a few moves at a time from the same `board`.
+//! The tools `rebalance` and `drain` take whole plans, in [`stages()`]. The healer takes a few moves at a time from the
+//! same `board`.
 
 pub(crate) mod board;
 pub mod layout;
 mod leaders;
+pub(crate) mod racks;
+mod stages;
 #[cfg(test)]
 mod tests;
 
@@ -23,6 +26,7 @@ use std::collections::BTreeSet;
 use crate::types::{NodeId, TopicPartition};
 use board::Board;
 use layout::{Assignment, Layout};
+pub use stages::stages;
 
 /// The brokers that come and go. Without any, the whole cluster is evened out.
 #[derive(Clone, Debug, Default)]
@@ -31,6 +35,8 @@ pub struct Wish {
     pub onto: BTreeSet<NodeId>,
     /// The brokers that are emptied. They may be lost already.
     pub off: BTreeSet<NodeId>,
+    /// Whether their replicas leave even if a rack then has more replicas of a partition than any had before.
+    pub ignores_racks: bool,
 }
 
 /// See the module.
@@ -38,8 +44,8 @@ pub struct Wish {
 pub struct Plan {
     /// The replicas of the partitions that change.
     pub targets: Assignment,
-    /// Partitions that keep a replica on a broker that is to be emptied: no other broker can take it, or the partition
-    /// has no leader.
+    /// Partitions that keep a replica on a broker that is to be emptied: no other broker can take it safely, or the
+    /// partition has no leader.
     pub stuck: BTreeSet<TopicPartition>,
 }
 
@@ -66,7 +72,7 @@ fn plan_led(layout: &Layout, wish: &Wish) -> Plan {
     let open: BTreeSet<NodeId> = serving.filter(|id| !wish.off.contains(id)).collect();
     let is_general = wish.onto.is_empty() && wish.off.is_empty();
     let mut board = Board::new(layout, open.clone());
-    let stuck = board.leave(&wish.off);
+    let stuck = board.leave(&wish.off, wish.ignores_racks);
     if is_general {
         board.spread_racks();
         board.level_counts(&open);

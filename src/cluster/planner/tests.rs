@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::layout::{Broker, Layout, Partition};
-use super::{Plan, Wish, plan};
+use super::{Plan, Wish, plan, stages};
 use crate::random::Random;
 use crate::types::{NodeId, TopicPartition};
 
@@ -135,7 +135,8 @@ fn brokers_that_go_are_emptied_and_nothing_else_changes() {
             // It is lost already.
             layout.brokers.remove(&gone);
         }
-        let found = plan(&layout, &Wish { off: [gone].into(), ..Wish::default() });
+        let wish = Wish { off: [gone].into(), ignores_racks: true, ..Wish::default() };
+        let found = plan(&layout, &wish);
         let after = apply(&layout, &found);
         for (place, partition) in &after.partitions {
             let old = &before.partitions[place];
@@ -201,4 +202,54 @@ fn leaderships_are_spread_along_chains_of_brokers() {
     assert_eq!(moved(&layout, &found), 0);
     let leaders = apply(&layout, &found).preferred();
     assert_eq!(leaders.into_values().collect::<Vec<_>>(), [4, 3, 3]);
+}
+
+/// The number of replicas in the fullest rack.
+fn fullest(layout: &Layout, replicas: &[NodeId]) -> usize {
+    let rack = |id: &NodeId| &layout.brokers[id].rack;
+    let beside = |id: &NodeId| replicas.iter().filter(|other| rack(other) == rack(id)).count();
+    replicas.iter().map(beside).max().unwrap_or(0)
+}
+
+#[test]
+fn no_stage_of_a_plan_raises_the_replicas_in_one_rack() {
+    for seed in 0..SEEDS {
+        let mut random = Random::new(seed);
+        let racks: Vec<_> = (0..8).map(|_| *random.one(&["a", "a", "b", "b", "c"])).collect();
+        let mut ids: Vec<NodeId> = (1..=7).collect();
+        let placed = (0..12).map(|number| {
+            random.shuffle(&mut ids);
+            ids[..2 + number % 4].to_vec()
+        });
+        let placed: Vec<_> = placed.collect();
+        let before = Layout::of(&racks, &placed.iter().map(Vec::as_slice).collect::<Vec<_>>());
+        let (off, onto) = ([1, 2].into(), [8].into());
+        let none = Wish::default;
+        for wish in [none(), Wish { off, ..none() }, Wish { onto, ..none() }] {
+            let found = plan(&before, &wish);
+            for (place, replicas) in stages(&before, &found.targets).iter().flatten() {
+                let old = &before.partitions[place].replicas;
+                let (was, is) = (fullest(&before, old), fullest(&before, replicas));
+                assert!(is <= was, "seed {seed}: {old:?} -> {replicas:?} in {racks:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_replica_stays_unless_a_broker_can_take_it_safely() {
+    let mut layout = Layout::of(&["a", "a", "b", "b", "b"], &[&[1, 2, 3, 4]]);
+    let leaves = |layout: &Layout, id: NodeId, ignores_racks: bool| {
+        plan(layout, &Wish { off: [id].into(), ignores_racks, ..Wish::default() }).stuck.is_empty()
+    };
+    assert!(!leaves(&layout, 1, false) && leaves(&layout, 1, true) && leaves(&layout, 3, false));
+    layout.room.insert(5, MB);
+    assert!(!leaves(&layout, 3, true));
+}
+
+#[test]
+fn three_replicas_in_one_of_two_sites_become_two() {
+    let layout = Layout::of(&["a", "a", "b", "b", "b"], &[&[1, 3, 4, 5]]);
+    let after = apply(&layout, &plan(&layout, &Wish::default()));
+    assert!(after.partitions.values().all(|partition| fullest(&after, &partition.replicas) == 2));
 }

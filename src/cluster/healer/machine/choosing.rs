@@ -1,6 +1,6 @@
 //! Chooses the next moves on the planner's board, for one trigger after the other.
 //!
-//! A partition has one move at a time, and is never put into fewer racks. It goes back to a broker that it has left
+//! A partition has one move at a time, within the rules of `planner::racks`. It goes back to a broker that it has left
 //! only if it lacks a replica and no other broker can take one.
 
 use std::cmp::Reverse;
@@ -193,11 +193,8 @@ impl<'a> Chooser<'a> {
         if self.is_too_busy(index) {
             return Err("partitions get records faster than healer.bytes.per.second");
         }
-        // The rack of a broker that is not registered is not known.
-        let is_known = self.is_registered(from);
         let fits = |to: NodeId| {
-            self.disks.has_room(to, partition.bytes)
-                && (!is_known || self.board.may_move(index, from, to))
+            self.disks.has_room(to, partition.bytes) && self.board.may_replace(index, from, to)
         };
         let best = self.board.destination(index, from, |to| fits(to) && self.admits(index, to));
         let best = best.or_else(|| self.board.destination(index, from, fits));
@@ -276,7 +273,15 @@ impl<'a> Chooser<'a> {
             let Some((index, from)) = found else { break };
             self.take(Cause::Empty, index, from, to);
         }
-        self.is_spent() || self.choices.len() > before
+        let goes_on = self.is_spent() || self.choices.len() > before;
+        let brokers = &self.view.layout.brokers;
+        let lacks_rack = brokers.get(&to).is_some_and(|broker| broker.rack.is_none())
+            && brokers.values().any(|broker| broker.rack.is_some());
+        if !goes_on && lacks_rack && self.board.held(to) < share {
+            let reason = format!("broker {to} lacks its share, and has no rack, unlike others");
+            self.stuck.push(Line::new(Kind::Stuck, reason, "set its broker.rack"));
+        }
+        goes_on
     }
 
     /// Takes traffic off the busiest brokers, until they are half as far above the average as is allowed.

@@ -6,7 +6,8 @@ use super::{Healer, Step};
 use crate::client::healer::{Kind, Line};
 use crate::healer::journal::{Cause, Move};
 use crate::healer::view::View;
-use crate::types::Millis;
+use crate::planner::racks::{Racks, Shift};
+use crate::types::{Millis, NodeId};
 
 /// A move that has come no nearer to its end for so long is reported, or cancelled if it is only for balance.
 const STALLED_MS: Millis = 900_000;
@@ -23,6 +24,17 @@ impl Progress {
     pub(super) const fn new(now: Millis) -> Self {
         Self { least: (u64::MAX, now), is_cancelled: false }
     }
+}
+
+/// Whether the end of a move leaves its partition as safe as it is. Racks and in-sync replicas change meanwhile.
+fn is_safe(view: &View, one: &Move) -> bool {
+    let Some(partition) = view.layout.partitions.get(&one.place) else { return true };
+    let former = |id: &NodeId| if *id == one.to { one.from } else { *id };
+    let replicas: Vec<_> = partition.replicas.iter().map(former).collect();
+    let lagging = replicas.iter().copied().filter(|id| !partition.in_sync.contains(id));
+    let lagging: Vec<_> = lagging.collect();
+    let shift = Shift { replicas: &replicas, lagging: &lagging, from: one.from, to: one.to };
+    Racks::new(&view.layout).allows(shift)
 }
 
 impl Healer {
@@ -60,6 +72,8 @@ impl Healer {
         } else if is_stalled && matches!(one.cause, Cause::Empty | Cause::Load) {
             // It would keep its place from a move that mends something.
             Some("does not catch up")
+        } else if !is_safe(view, one) {
+            Some("would put too many replicas into its rack")
         } else {
             let has_failed = partition.is_some_and(|it| it.offline.contains(&one.to));
             has_failed.then_some("has lost the disk")

@@ -5,6 +5,7 @@ mod choosing;
 mod disks;
 mod following;
 mod memory;
+mod shares;
 mod traffic;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -18,6 +19,7 @@ use choosing::{Choice, Chooser};
 use disks::Disks;
 use following::Progress;
 use memory::Memory;
+use shares::Shares;
 use traffic::Traffic;
 
 /// The most moves that are suggested at once, and the most troubles that are listed.
@@ -67,8 +69,7 @@ pub struct Healer {
     failed_since: BTreeMap<NodeId, Millis>,
     /// The broker that has returned last, and when.
     returned: Option<(NodeId, Millis)>,
-    /// The brokers that have had replicas since they serve. If one of them is empty, somebody has emptied it.
-    used: BTreeSet<NodeId>,
+    shares: Shares,
     filling: BTreeSet<NodeId>,
     relieving: BTreeSet<NodeId>,
     uneven_since: Option<Millis>,
@@ -133,15 +134,12 @@ impl Healer {
         }
     }
 
-    /// Notes which brokers are away, and which are new.
+    /// Notes which brokers are away, and which lack their share.
     fn observe(&mut self, view: &View, settings: &Settings) {
         let (layout, now) = (&view.layout, self.now);
         let replicas = layout.partitions.values().flat_map(|partition| &partition.replicas);
-        let (mut holders, mut count) = (BTreeSet::new(), 0);
-        for id in replicas.chain(view.moving.values().flat_map(|moving| &moving.removing)) {
-            holders.insert(*id);
-            count += 1;
-        }
+        let leaving = view.moving.values().flat_map(|moving| &moving.removing);
+        let holders: BTreeSet<NodeId> = replicas.chain(leaving).copied().collect();
         if let Some(id) = self.down_since.keys().find(|id| layout.serves(**id)) {
             self.returned = Some((*id, now));
         }
@@ -157,17 +155,11 @@ impl Healer {
         self.failed_since = offline.filter(|id| layout.serves(**id)).map(noticed).collect();
 
         let takes = |id: &NodeId| layout.serves(*id) && !layout.cordoned.contains(id);
-        self.used.extend(&holders);
-        self.used.retain(takes);
         // Only a new healer needs the journal for this: it would bring back a broker that has got its share.
         if !std::mem::replace(&mut self.has_begun, true) {
             self.filling.extend(&view.journal.filling);
         }
-        // With very few replicas a broker is empty by chance.
-        if count >= 2 * layout.brokers.len() {
-            let ids = layout.brokers.keys().copied();
-            self.filling.extend(ids.filter(|id| takes(id) && !self.used.contains(id)));
-        }
+        self.filling.extend(self.shares.far_below(layout));
         // One that restarts halfway goes on afterwards.
         let restarts = |id: &NodeId| self.down_since.contains_key(id) && !self.gone.contains(id);
         self.filling.retain(|id| takes(id) || restarts(id));

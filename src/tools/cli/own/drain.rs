@@ -10,6 +10,7 @@ use super::brokers::planner::{self, Plan, Wish};
 use super::brokers::report::Cost;
 use super::brokers::{look, moving, stopping};
 use super::command::{self, FAILED, Failure, counted};
+use super::rebalance::NO_TAKER;
 use super::units;
 use crate::cli::argparse::{Parsed, Program};
 use crate::cli::{complain, say};
@@ -44,7 +45,7 @@ async fn drain(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
         return Err(Failure::new(format!("broker {id} does not serve: start it first")));
     }
     if parsed.has("dry-run") {
-        let text = preview(&layout, id, undo, with_replicas);
+        let text = preview(&layout, id, parsed);
         match parsed.has("json") {
             true => say(&format!("{}\n", json!({"broker": id, "preview": text}))),
             false => say(&format!("{text}\n")),
@@ -63,7 +64,7 @@ async fn drain(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     let mut stuck = 0;
     if with_replicas {
         let layout = look::layout_with_sizes(cluster).await?;
-        let plan = replicas(&layout, id, undo);
+        let plan = replicas(&layout, id, parsed);
         stuck = plan.stuck.len();
         moving::carry_out(cluster, &layout, &plan.targets, rate).await?;
     }
@@ -75,16 +76,17 @@ async fn drain(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
 }
 
 /// The plan that moves replicas away from a broker, or back to it.
-fn replicas(layout: &Layout, id: NodeId, undo: bool) -> Plan {
-    let only = [id].into();
-    let wish = match undo {
+fn replicas(layout: &Layout, id: NodeId, parsed: &Parsed) -> Plan {
+    let (only, ignores_racks) = ([id].into(), parsed.has("ignore-racks"));
+    let wish = match parsed.has("undo") {
         true => Wish { onto: only, ..Wish::default() },
-        false => Wish { off: only, ..Wish::default() },
+        false => Wish { off: only, ignores_racks, ..Wish::default() },
     };
     planner::plan(layout, &wish)
 }
 
-fn preview(layout: &Layout, id: NodeId, undo: bool, with_replicas: bool) -> String {
+fn preview(layout: &Layout, id: NodeId, parsed: &Parsed) -> String {
+    let undo = parsed.has("undo");
     let handover: Handover = match undo {
         true => leading::give_to(layout, id),
         false => leading::take_from(layout, id),
@@ -92,8 +94,8 @@ fn preview(layout: &Layout, id: NodeId, undo: bool, with_replicas: bool) -> Stri
     let count = counted(handover.elections.len(), "partition");
     let leads = if undo { "would be led by" } else { "would get another leader than" };
     let mut text = format!("{count} {leads} broker {id}");
-    if with_replicas {
-        let cost = Cost::of(layout, &replicas(layout, id, undo).targets);
+    if parsed.has("replicas") {
+        let cost = Cost::of(layout, &replicas(layout, id, parsed).targets);
         let (count, size) = (counted(cost.replicas, "replica"), units::size(cost.bytes));
         text.push_str(&format!(", and {count} would move ({size})"));
     }
@@ -145,7 +147,7 @@ async fn conclude(
     if stuck > 0 {
         let count = counted(stuck, "replica");
         say(&format!(
-            "{count} cannot leave: every other broker that serves has one already, or the partition has no leader\n"
+            "{count} cannot leave: {NO_TAKER}, or the partition has no leader\n"
         ));
     }
     if !is_emptied && stuck == 0 {

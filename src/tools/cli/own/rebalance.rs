@@ -20,6 +20,9 @@ const TOOL: Program = Program {
 };
 /// The most partitions that the text lists.
 const LISTED_MAX: usize = 20;
+/// The reason why a replica of a partition with a leader cannot leave its broker.
+pub(super) const NO_TAKER: &str = "every other broker that serves has a replica, lacks the room, or would put too many \
+    replicas into one rack (see --ignore-racks)";
 
 /// Runs the command and returns the exit code.
 pub(in crate::cli) fn run(args: &[String]) -> i32 {
@@ -27,7 +30,8 @@ pub(in crate::cli) fn run(args: &[String]) -> i32 {
 }
 
 async fn rebalance(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
-    let wish = Wish { onto: command::ids(parsed, "add")?, off: command::ids(parsed, "remove")? };
+    let (onto, off) = (command::ids(parsed, "add")?, command::ids(parsed, "remove")?);
+    let wish = Wish { onto, off, ignores_racks: parsed.has("ignore-racks") };
     let rate = command::number(parsed, "throttle")?;
     if parsed.has("cancel") && (parsed.has("execute") || parsed.has("wait")) {
         return Err(Failure::misread("--cancel goes with neither --execute nor --wait"));
@@ -35,9 +39,12 @@ async fn rebalance(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failur
     // A wait for moves is patient with brokers that are gone. The first answer must come in the usual time.
     cluster.any().await?;
     if parsed.has("cancel") {
-        let count = moving::cancel(cluster).await?;
+        let (count, kept) = moving::cancel(cluster).await?;
         say(&format!("cancelled the moves of {}\n", counted(count, "partition")));
-        return Ok(0);
+        for place in &kept {
+            say(&format!("{place} goes on: too few of its former replicas are in sync\n"));
+        }
+        return Ok(if kept.is_empty() { 0 } else { FAILED });
     }
     if parsed.has("wait") && !parsed.has("execute") {
         moving::follow(cluster).await?;
@@ -129,7 +136,7 @@ fn text(layout: &Layout, plan: &Plan, rate: Option<i64>) -> String {
         let partition = layout.partitions.get(place);
         let why = match partition.is_some_and(|partition| partition.leader.is_none()) {
             true => format!("it has no leader to copy from: see 'vltava why leader {place}'"),
-            false => "every other broker that serves has a replica".to_owned(),
+            false => NO_TAKER.to_owned(),
         };
         let _ = writeln!(text, "{place} cannot leave: {why}");
     }

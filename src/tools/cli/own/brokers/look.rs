@@ -21,10 +21,12 @@ pub(crate) async fn layout(cluster: &mut Cluster) -> Result<Layout, ClientError>
     Ok(Layout::from(&cluster_status::look(cluster).await?))
 }
 
-/// The layout with the size of each partition, and the cordoned brokers.
+/// The layout with the size of each partition, the room on the brokers, and the cordoned ones.
 pub(crate) async fn layout_with_sizes(cluster: &mut Cluster) -> Result<Layout, ClientError> {
     let mut layout = layout(cluster).await?;
-    for (place, sizes) in sizes(cluster).await? {
+    let sizes;
+    (sizes, layout.room) = disks(cluster).await?;
+    for (place, sizes) in sizes {
         if let Some(partition) = layout.partitions.get_mut(&place) {
             partition.bytes = sizes.into_values().max().unwrap_or(0);
         }
@@ -41,12 +43,20 @@ pub(crate) async fn layout_with_sizes(cluster: &mut Cluster) -> Result<Layout, C
 
 /// The sizes of all replicas.
 pub(crate) async fn sizes(cluster: &mut Cluster) -> Result<Sizes, ClientError> {
+    Ok(disks(cluster).await?.0)
+}
+
+/// The sizes of all replicas, and the free bytes of the brokers that tell them.
+async fn disks(cluster: &mut Cluster) -> Result<(Sizes, BTreeMap<NodeId, u64>), ClientError> {
     let request = DescribeLogDirsRequest { topics: None, ..Default::default() };
-    let mut sizes = Sizes::new();
+    let (mut sizes, mut room) = (Sizes::new(), BTreeMap::new());
     for id in cluster.node_ids().await? {
         let asked = async { cluster.node(id).await?.ask(&request).await };
         // A broker that has just gone has no say.
         let Ok(answer) = asked.await else { continue };
+        let working = answer.results.iter().filter(|dir| dir.error_code == 0);
+        let free = working.filter_map(|dir| u64::try_from(dir.usable_bytes).ok());
+        room.extend(free.reduce(u64::saturating_add).map(|free| (id, free)));
         for topic in answer.results.into_iter().flat_map(|dir| dir.topics) {
             for partition in topic.partitions.iter().filter(|partition| !partition.is_future_key) {
                 let place = TopicPartition::new(topic.name.clone(), partition.partition_index);
@@ -55,7 +65,7 @@ pub(crate) async fn sizes(cluster: &mut Cluster) -> Result<Sizes, ClientError> {
             }
         }
     }
-    Ok(sizes)
+    Ok((sizes, room))
 }
 
 impl From<&Seen> for Layout {
@@ -87,6 +97,7 @@ impl From<&Seen> for Layout {
             partitions: partitions.collect(),
             voters: voters.collect(),
             cordoned: BTreeSet::new(),
+            room: BTreeMap::new(),
         }
     }
 }

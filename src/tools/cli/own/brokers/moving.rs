@@ -4,9 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use super::layout::{Assignment, Layout};
+use super::layout::{Assignment, Layout, Partition};
 use super::leading::Handover;
 use super::look::{self, ALL_DIRS, CORDON, Sizes};
+use super::planner;
 use crate::cli::kafka::leader_election;
 use crate::cli::kafka::reassign_partitions::{execute, state, throttle};
 use crate::cli::own::command::{Failure, counted, list};
@@ -49,6 +50,26 @@ pub(crate) async fn check_idle(cluster: &mut Cluster) -> Result<(), Failure> {
 /// Gives partitions other replicas, or another order of them, and waits until they have them. With a rate, brokers send
 /// and receive at most so many bytes a second for this.
 pub(crate) async fn carry_out(
+    cluster: &mut Cluster,
+    layout: &Layout,
+    targets: &Assignment,
+    rate: Option<i64>,
+) -> Result<(), Failure> {
+    let (stages, mut layout) = (planner::stages(layout, targets), layout.clone());
+    for (number, stage) in (1..).zip(&stages) {
+        if stages.len() > 1 {
+            let count = stages.len();
+            complain(&format!("stage {number} of {count}: only this command begins the next one\n"));
+        }
+        carry_out_stage(cluster, &layout, stage, rate).await?;
+        for (place, replicas) in stage {
+            layout.partitions.entry(place.clone()).or_default().replicas.clone_from(replicas);
+        }
+    }
+    Ok(())
+}
+
+async fn carry_out_stage(
     cluster: &mut Cluster,
     layout: &Layout,
     targets: &Assignment,
@@ -238,14 +259,28 @@ fn eta_ms(elapsed: Duration, copied: u64, left: u64) -> Option<i64> {
     i64::try_from(ms).ok()
 }
 
-/// Cancels all moves. Returns their number.
-pub(crate) async fn cancel(cluster: &mut Cluster) -> Result<usize, Failure> {
-    let moving: BTreeSet<_> = state::ongoing(cluster).await?.into_keys().collect();
-    if !moving.is_empty() {
-        reassign(cluster, moving.iter().map(|place| (place, None)).collect()).await?;
-        clear_limits(cluster, &moving).await?;
+/// Whether too few replicas would be in sync without those that a move has added.
+fn needs_new_replicas(partition: &Partition, adding: &[NodeId]) -> bool {
+    let old = partition.in_sync.iter().filter(|id| !adding.contains(id)).count();
+    old < partition.min_in_sync.max(1).min(partition.in_sync.len())
+}
+
+/// Cancels the moves whose partitions can do without their new replicas. Returns their number, and the others.
+pub(crate) async fn cancel(cluster: &mut Cluster) -> Result<(usize, Vec<TopicPartition>), Failure> {
+    let ongoing = state::ongoing(cluster).await?;
+    if ongoing.is_empty() {
+        return Ok((0, Vec::new()));
     }
-    Ok(moving.len())
+    let layout = look::layout(cluster).await?;
+    let (kept, moving): (Vec<_>, Vec<_>) = ongoing.keys().cloned().partition(|place| {
+        let both = layout.partitions.get(place).zip(ongoing.get(place));
+        both.is_some_and(|(partition, moving)| needs_new_replicas(partition, &moving.adding))
+    });
+    reassign(cluster, moving.iter().map(|place| (place, None)).collect()).await?;
+    if kept.is_empty() {
+        clear_limits(cluster, &moving.iter().cloned().collect()).await?;
+    }
+    Ok((moving.len(), kept))
 }
 
 /// Has the preferred leaders of partitions elected. Those that are not in sync stay what they are.
@@ -471,6 +506,16 @@ mod tests {
         let all = places.iter().map(|place| (place, None)).collect();
         assert!(reassign(&mut cluster, all).await.is_err());
         assert_eq!(asked_for.load(Ordering::Relaxed), places.len());
+    }
+
+    #[test]
+    fn a_move_is_not_cancelled_while_its_new_replicas_are_needed() {
+        let needs = |in_sync: &[NodeId], min_in_sync: usize| {
+            let in_sync = in_sync.to_vec();
+            needs_new_replicas(&Partition { in_sync, min_in_sync, ..Default::default() }, &[3, 4])
+        };
+        assert!(needs(&[3], 1) && needs(&[1, 3], 2));
+        assert!(!needs(&[1, 2, 3], 2) && !needs(&[1], 2));
     }
 
     #[test]
