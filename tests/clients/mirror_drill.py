@@ -9,6 +9,7 @@ import apache_kafka
 from mirror_cluster import stage_in
 from mirror_cost import cost
 from mirror_moves import failover, switch
+from mirror_scale import scale
 from mirror_stretched import stretched
 from mixed_cluster import KAFKA, VLTAVA
 
@@ -16,6 +17,7 @@ MODES = {
     "switch": "a planned switch of producers and consumers to the destination of a mirror",
     "failover": "kill -9 of the source, a stop at once, and the way back",
     "cost": "the CPU and the lag of a mirror and of MirrorMaker 2; VLTAVA should be an optimised build",
+    "scale": "the time of start, stop and failover for many topics; VLTAVA should be an optimised build",
     "stretched": "kill -9 of one of the two sites of a cluster",
 }
 
@@ -30,6 +32,9 @@ def options() -> argparse.Namespace:
             mode.add_argument("--source", choices=(KAFKA, VLTAVA), default=VLTAVA, help="the program of the source")
         if name == "cost":
             mode.add_argument("--megabytes-per-second", type=float, default=20, help="the steady rate (20)")
+        if name == "scale":
+            mode.add_argument("--topics", type=int, default=1000, help="the number of topics (1000)")
+            mode.add_argument("--nodes", type=int, default=1, help="the nodes of each cluster, and the replicas (1)")
     given = parser.parse_args()
     if (given.mode == "cost" or getattr(given, "source", VLTAVA) == KAFKA) and apache_kafka.missing():
         parser.error(apache_kafka.missing())
@@ -50,6 +55,8 @@ def main() -> None:
             failover(stage, given.source)
         elif given.mode == "cost":
             cost(stage, given.megabytes_per_second)
+        elif given.mode == "scale":
+            scale(stage, given.topics, given.nodes)
         else:
             stretched(stage)
     if not given.keep:

@@ -7,7 +7,7 @@ use std::time::Duration;
 use vltava_network::client::mirrors::copier::Part;
 use vltava_network::client::mirrors::link::Link;
 use vltava_network::client::mirrors::state::Phase;
-use vltava_network::client::mirrors::{self, Action, Start};
+use vltava_network::client::mirrors::{self, Action, Start, many};
 use vltava_network::client::offsets::{self, Committer};
 use vltava_network::client::{self, ClientError};
 use vltava_protocol::types::TopicPartition;
@@ -103,4 +103,60 @@ fn topics_settings_and_offsets_follow_a_link_there_and_back() {
     stop_in_order(&east);
     assert_eq!(committed(&east, "g"), Some(12));
     assert_eq!(committed(&east, "far"), Some(10));
+}
+
+fn configure(cluster: &Cluster, of: &[&str], change: &str) {
+    cluster.tool("configs", &[of, &["--alter", "--add-config", change]].concat(), "");
+}
+
+/// Whether the topic itself has the setting.
+fn has(cluster: &Cluster, topic: &str, setting: &str) -> bool {
+    let described = cluster.tool("configs", &["--describe", "--topic", topic], "");
+    described.lines().any(|line| line.split_whitespace().next() == Some(setting))
+}
+
+#[test]
+fn a_mirror_keeps_records_as_long_as_the_defaults_of_its_source_do() {
+    let east = Cluster::combined(1, &["log.retention.hours=720"]);
+    let west = Cluster::combined(1, &["log.cleanup.policy=compact"]);
+    east.create("t", 1, 1);
+    east.create("old", 1, 1);
+    west.create("old", 1, 1);
+    // No round comes between the start and the look at the settings.
+    link(&west, &east, &[("mirror.sync.interval.ms", "3600000")]);
+    let topics = ["t", "old", "absent"].map(str::to_owned);
+    until("the topics start", || {
+        let all =
+            ask(&west, async |it| Ok(many::start(it, "other", &topics, Start::default()).await));
+        all.expect("results").values().map(Result::is_ok).eq([false, true, true])
+    });
+    let month = "retention.ms=2592000000";
+    assert!(has(&west, "t", month) && has(&west, "t", "cleanup.policy=delete"));
+    assert!(has(&west, "old", month));
+    until("the existing topic follows", || has(&west, "old", "cleanup.policy=delete"));
+
+    // A pause saves the records from a shorter retention, and does not miss a longer one.
+    ask(&west, async |it| mirrors::change(it, "t", Action::Pause).await).expect("a pause");
+    let often = [("mirror.sync.interval.ms".to_owned(), Some("100".to_owned()))].into();
+    ask(&west, async |it| mirrors::alter(it, "other", often).await).expect("a change");
+    let brokers = ["--entity-type", "brokers", "--entity-default"];
+    configure(&east, &brokers, "log.retention.ms=5000,log.cleaner.min.compaction.lag.ms=77");
+    until("the running topic follows", || has(&west, "old", "retention.ms=5000"));
+    until("the paused topic keeps more", || has(&west, "t", "min.compaction.lag.ms=77"));
+    assert!(has(&west, "t", month));
+}
+
+#[test]
+fn a_source_with_different_brokers_counts_by_its_longest_retention() {
+    let (east, west) = (Cluster::split(1, 2, &[]), Cluster::combined(1, &[]));
+    east.create("t", 1, 1);
+    link(&west, &east, &[("mirror.sync.interval.ms", "100"), ("mirror.topics.include", "t")]);
+    for (id, ms) in [("1", "3000000001"), ("2", "3000000002")] {
+        let broker = ["--entity-type", "brokers", "--entity-name", id];
+        configure(&east, &broker, &format!("log.retention.ms={ms}"));
+        until("the topic exists", || {
+            west.tool("topics", &["--list"], "").lines().any(|it| it == "t")
+        });
+        until("the retention follows", || has(&west, "t", &format!("retention.ms={ms}")));
+    }
 }

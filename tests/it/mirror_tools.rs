@@ -93,6 +93,15 @@ fn the_tools_check_fail_over_and_go_back() {
     assert_eq!(mirrors(&east, &["--delete"])["deleted"], "other");
 }
 
+#[test]
+fn a_link_that_cannot_reach_its_source_says_so_before_any_start() {
+    let (west, (_socket, address)) = (Cluster::combined(1, &[]), client::testing::refusing());
+    let file = west.dir(1).join("mirror.properties");
+    std::fs::write(&file, format!("bootstrap.servers={address}\n")).expect("a file");
+    mirrors(&west, &["--create", "--mirror-config", file.to_str().expect("a plain path")]);
+    until("the cause is told", || mirrors(&west, &["--describe"]).to_string().contains("refused"));
+}
+
 /// Starts the topic without the tool's look at its records, as if they had come just after that look.
 fn start_blindly(cluster: &Cluster) -> bool {
     let link = [("link", Some("other".to_owned()))];

@@ -78,6 +78,8 @@ pub struct Cluster {
     topic_ids: HashMap<String, Uuid>,
     /// The addresses whose last attempt failed: each is reported once until it is reached again.
     unreachable: HashSet<String>,
+    /// The address and the error of the latest attempt to connect, if that has failed.
+    last_failure: Option<String>,
     report_unreachable: Option<ReportUnreachable>,
     /// Whether the nodes are controllers instead of brokers.
     is_of_controllers: bool,
@@ -100,6 +102,7 @@ impl Cluster {
             leader_epochs: HashMap::new(),
             topic_ids: HashMap::new(),
             unreachable: HashSet::new(),
+            last_failure: None,
             report_unreachable: None,
             is_of_controllers: false,
             active_controller: None,
@@ -153,6 +156,7 @@ impl Cluster {
         address: &str,
         opened: Result<Connection, ClientError>,
     ) -> Result<Arc<Connection>, ClientError> {
+        self.last_failure = opened.as_ref().err().map(|error| format!("{address}: {error}"));
         match opened {
             Ok(connection) => {
                 self.unreachable.remove(address);
@@ -168,6 +172,16 @@ impl Cluster {
                 }
                 Err(error)
             }
+        }
+    }
+
+    /// The same error, with the reason why no node could be reached: a timeout does not have it.
+    pub fn with_cause(&self, error: ClientError) -> ClientError {
+        match (error, &self.last_failure) {
+            (ClientError::Timeout(text), Some(cause)) => {
+                ClientError::Timeout(format!("{text} The last attempt was {cause}"))
+            }
+            (error, _) => error,
         }
     }
 

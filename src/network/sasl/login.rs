@@ -43,6 +43,14 @@ impl Login {
         Ok(Self { mechanism, proof: proof? })
     }
 
+    /// The name that goes with a password. The id of a delegation token is none.
+    pub fn password_user(&self) -> Option<&str> {
+        match &self.proof {
+            Proof::Password { user, is_token: false, .. } => Some(user),
+            _ => None,
+        }
+    }
+
     /// The proof of `user` by a password, for a mechanism that has passwords.
     pub const fn with_password(mechanism: Mechanism, user: String, password: String) -> Self {
         Self { mechanism, proof: Proof::Password { user, password, is_token: false } }

@@ -14,6 +14,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use crate::client::mirrors::link::Link;
+use crate::client::mirrors::many::{SEND_ALONE, TOPICS_MAX};
 use crate::client::mirrors::state::{Mirror, Phase, Stored};
 use crate::client::mirrors::{ACTION, LINK, REPORT, TOPIC, TRUNCATE, entry_of, is_of_mirrors};
 use crate::controller::configs;
@@ -33,15 +34,17 @@ use crate::wire::messages::create_topics::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
 use crate::wire::messages::incremental_alter_configs::{
-    AlterConfigsResource, AlterConfigsResourceResponse, IncrementalAlterConfigsRequest,
-    IncrementalAlterConfigsResponse,
+    AlterConfigsResource, AlterConfigsResourceResponse, AlterableConfig,
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
 };
 use crate::wire::stored::metadata::MetadataRecord;
 
 type Decided = Result<Vec<VersionedRecord>, ApiError>;
 
-/// The most reports in one request. Other requests have one resource.
+/// The most reports in one request.
 const REPORTS_MAX: usize = 1_000;
+/// A request that has made so many records changes no further topic.
+const RECORDS_MAX: usize = 10_000;
 const LINKS_MAX: usize = 100;
 /// Keeps the state of a topic within the size of a setting.
 const CLUSTER_ID_BYTES_MAX: usize = 1_000;
@@ -99,6 +102,14 @@ fn change_all(
 
 fn is_on(value: Option<&str>) -> bool {
     value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+}
+
+/// The topic's settings in the plan of a start.
+fn settings_in(resource: &AlterConfigsResource) -> impl Iterator<Item = AlterableConfig> {
+    resource.configs.iter().filter_map(|config| {
+        let name = config.name.strip_prefix("config.").filter(|name| !EXCLUDED.contains(name))?;
+        Some(AlterableConfig { name: name.to_owned(), ..config.clone() })
+    })
 }
 
 fn excluded(topic: &str, key: &str) -> ApiError {
@@ -269,13 +280,17 @@ impl Machine {
     ) -> Decision<IncrementalAlterConfigsResponse> {
         // All are decided on the same state, so none may depend on another.
         let all = &request.resources;
-        let are_reports = all.iter().all(|one| one.resource_type == REPORT);
-        let is_sound = all.len() == 1 || (are_reports && all.len() <= REPORTS_MAX);
+        let are = |kind: i8, max: usize| {
+            all.len() <= max && all.iter().all(|one| one.resource_type == kind)
+        };
+        let (are_reports, are_topics) = (are(REPORT, REPORTS_MAX), are(TOPIC, TOPICS_MAX));
         let (mut records, mut responses, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
         for resource in all {
-            let decided = match is_sound && seen.insert(&resource.resource_name) {
+            let fits = all.len() == 1 || are_reports || are_topics && records.len() < RECORDS_MAX;
+            // Two new topics whose names differ only in this would collide.
+            let decided = match fits && seen.insert(resource.resource_name.replace('.', "_")) {
                 true => self.decide_mirror(resource, permits),
-                false => Err(invalid("A request changes one cluster mirror or one topic.")),
+                false => Err(invalid(SEND_ALONE)),
             };
             let (error_code, error_message) =
                 code_and_message(&decided.map(|new| records.extend(new)));
@@ -355,7 +370,8 @@ impl Machine {
             return Err(excluded(name, key));
         }
         let mut planned = resource.configs.iter().filter(|config| config.name == "partition");
-        let mut records = vec![set_mirror(topic.id, &mirror)];
+        let mut records = self.planned_settings(resource)?;
+        records.push(set_mirror(topic.id, &mirror));
         for (partition, _) in topic.partitions.iter() {
             let text = planned.next().and_then(|config| config.value.as_deref());
             let keep = Stored::decode(text.unwrap_or_default()).keep;
@@ -369,6 +385,28 @@ impl Machine {
         Ok(records)
     }
 
+    /// The records for the settings that an existing topic must have before the source's records arrive.
+    fn planned_settings(&self, resource: &AlterConfigsResource) -> Decided {
+        let resource = AlterConfigsResource {
+            resource_type: ResourceType::TOPIC.0,
+            resource_name: resource.resource_name.clone(),
+            configs: settings_in(resource).collect(),
+            ..Default::default()
+        };
+        if resource.configs.is_empty() {
+            return Ok(Vec::new());
+        }
+        let request =
+            IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
+        let decision = configs::incremental_alter(self.image(), &self.config, &request, false);
+        match decision.reply.responses.into_iter().find(|one| one.error_code != 0) {
+            Some(one) => {
+                Err(ApiError { code: ErrorCode::InvalidConfig, message: one.error_message })
+            }
+            None => Ok(decision.records),
+        }
+    }
+
     /// Creates the topic together with its state, so that it never accepts a write.
     fn create_mirrored(
         &mut self,
@@ -376,15 +414,14 @@ impl Machine {
         mirror: &Mirror,
         permits: Permits<'_>,
     ) -> Decided {
-        let configs = resource.configs.iter().filter_map(|config| {
-            let name = config.name.strip_prefix("config.")?.to_owned();
-            Some(CreatableTopicConfig { name, value: config.value.clone(), ..Default::default() })
+        let configs = settings_in(resource).map(|AlterableConfig { name, value, .. }| {
+            CreatableTopicConfig { name, value, ..Default::default() }
         });
         let topic = CreatableTopic {
             name: resource.resource_name.clone(),
             num_partitions: number(resource, "partitions")?,
             replication_factor: number(resource, "replication.factor")?,
-            configs: configs.filter(|config| !EXCLUDED.contains(&config.name.as_str())).collect(),
+            configs: configs.collect(),
             ..Default::default()
         };
         let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };

@@ -24,11 +24,22 @@ pub const SCHEMAS_TOPIC: &str = "mirror.schemas.topic";
 /// The address and the principal of the user with whose rights the copier writes. Brokers set it, and never list it.
 pub const OWNER: &str = "mirror.owner";
 
+/// The topics that may be mirrored although the source has their records in object storage.
+pub const REMOTE_TOPICS: &str = "mirror.remote.topics.include";
+/// The settings that put a topic's records there, also those of other vendors, each with the word for such a topic.
+pub const REMOTE_SWITCHES: [(&str, &str); 4] = [
+    ("diskless.enable", "diskless"),
+    ("remote.storage.enable", "tiered"),
+    ("confluent.tier.enable", "tiered"),
+    ("redpanda.remote.write", "tiered"),
+];
+
 /// The settings that are numbers, each with its least value and its default.
 const NUMBERS: [(&str, i64, i64); 3] =
     [(THROTTLE, 1, i64::MAX), (REFRESH_MS, 100, 30_000), (SYNC_MS, 100, 30_000)];
 /// The settings that are lists of regular expressions.
-const FILTERS: [&str; 7] = [
+const FILTERS: [&str; 8] = [
+    REMOTE_TOPICS,
     "mirror.topic.properties.exclude",
     "mirror.topics.include",
     "mirror.topics.exclude",
@@ -93,6 +104,12 @@ fn items(list: &str) -> impl Iterator<Item = &str> {
     list.split(',').map(str::trim).filter(|item| !item.is_empty())
 }
 
+/// The word for a topic with these settings, if its records are in object storage.
+pub fn remote_kind<'a>(setting: impl Fn(&str) -> Option<&'a str>) -> Option<&'static str> {
+    let is_on = |key: &str| setting(key).is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
+    REMOTE_SWITCHES.into_iter().find(|(key, _)| is_on(key)).map(|(_, kind)| kind)
+}
+
 /// A choice of names by regular expressions.
 #[derive(Debug)]
 pub struct Filter {
@@ -114,13 +131,13 @@ impl Filter {
 }
 
 impl Link {
-    /// The filter of `topics`, `topic.properties`, `groups` or `acls`.
+    /// The filter of `topics`, `remote.topics`, `topic.properties`, `groups` or `acls`.
     pub fn filter(&self, kind: &str) -> Filter {
         let patterns = |end: &str, default: &str| -> Vec<re2::Pattern> {
             let list = self.get(&format!("mirror.{kind}.{end}")).unwrap_or(default);
             items(list).filter_map(|item| re2::compile(item).ok()).collect()
         };
-        let included = if matches!(kind, "topics" | "acls") { "" } else { ".*" };
+        let included = if matches!(kind, "topics" | "remote.topics" | "acls") { "" } else { ".*" };
         Filter { include: patterns("include", included), exclude: patterns("exclude", "") }
     }
 

@@ -5,6 +5,7 @@
 
 pub mod copier;
 pub mod link;
+pub mod many;
 pub mod state;
 
 use std::collections::BTreeMap;
@@ -36,6 +37,8 @@ pub const PREVIEW: i8 = 103;
 pub const ACTION: &str = "action";
 /// The entry that allows the removal of records.
 pub const TRUNCATE: &str = "truncate";
+/// The entry of a copier's status that has the link's user at the source.
+pub const SOURCE_USER: &str = "source.user";
 
 /// A change of a mirrored topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -151,17 +154,25 @@ pub async fn start(
             return Err(ClientError::api(ErrorCode::PolicyViolation.code(), Some(text)));
         }
     }
+    send(cluster, start_of(link, topic, options)).await
+}
+
+fn start_of(link: &str, topic: &str, options: Start) -> AlterConfigsResource {
     let factor = options.replication_factor.unwrap_or(-1).to_string();
     let entries = [
         ("link", Some(link.to_owned())),
         (TRUNCATE, Some(options.truncate.to_string())),
         ("replication.factor", Some(factor)),
     ];
-    send(cluster, resource_with((TOPIC, topic), "start", entries)).await
+    resource_with((TOPIC, topic), "start", entries)
 }
 
 /// Asks for a change. A stop goes on after the response: [`describe`] tells when it is finished.
 pub async fn change(cluster: &mut Cluster, topic: &str, action: Action) -> Result<(), ClientError> {
+    send(cluster, change_of(topic, action)).await
+}
+
+fn change_of(topic: &str, action: Action) -> AlterConfigsResource {
     let name = match action {
         Action::Pause => "pause",
         Action::Resume => "resume",
@@ -170,7 +181,7 @@ pub async fn change(cluster: &mut Cluster, topic: &str, action: Action) -> Resul
         Action::Recover | Action::RecoverAndTruncate => "recover",
     };
     let truncate = (action == Action::RecoverAndTruncate).to_string();
-    send(cluster, resource_with((TOPIC, topic), name, [(TRUNCATE, Some(truncate))])).await
+    resource_with((TOPIC, topic), name, [(TRUNCATE, Some(truncate))])
 }
 
 fn question(resource_type: i8, name: &str) -> DescribeConfigsRequest {
@@ -225,6 +236,12 @@ pub async fn copier_status(cluster: &mut Cluster, link: &str) -> Result<CopierSt
     Ok(status)
 }
 
+/// The name with which a link logs in at its source; none unless it does so with a password.
+pub async fn source_user(cluster: &mut Cluster, link: &str) -> Result<Option<String>, ClientError> {
+    let all = entries(cluster.ask(&question(REPORT, link)).await?)?;
+    Ok(all.into_iter().find(|(name, _)| name == SOURCE_USER).map(|(_, user)| user))
+}
+
 /// A topic's entry has its name, and is followed by those of its partitions, `topic:number`.
 fn topics_in(entries: Vec<(String, String)>) -> Vec<Described> {
     let mut topics: Vec<Described> = Vec::new();
@@ -258,11 +275,13 @@ pub async fn describe(
 ) -> Result<Vec<Described>, ClientError> {
     let mut topics = stored(cluster, topic).await?;
     let request = question(TOPIC, topic.unwrap_or_default());
+    let places: BTreeMap<_, _> =
+        topics.iter().map(|one| one.topic.clone()).zip(0_usize..).collect();
     for id in cluster.node_ids().await? {
         let Ok(connection) = cluster.node(id).await else { continue };
         let Ok(seen) = connection.ask(&request).await.and_then(entries) else { continue };
         for one in topics_in(seen) {
-            let Some(known) = topics.iter_mut().find(|known| known.topic == one.topic) else {
+            let Some(known) = places.get(&one.topic).and_then(|at| topics.get_mut(*at)) else {
                 continue;
             };
             // The states of a topic and of its partitions must be of the same time.

@@ -127,6 +127,20 @@ fn a_start_that_does_not_fit_is_refused() {
 }
 
 #[test]
+fn one_request_starts_many_topics_but_none_that_collide() {
+    let cluster = &mut linked();
+    let plan = Mirror { link: "east".to_owned(), ..Mirror::default() }.encode();
+    let entries = [("plan", plan.as_str()), ("partitions", "1"), ("replication.factor", "1")];
+    let entries = entries.map(|(name, value)| (name, Some(value.to_owned())));
+    let start = |name| resource_with((TOPIC, name), "start", entries.clone());
+    let resources = ["a.b", "c", "a_b"].map(start).into();
+    let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
+    cluster.decide(request.into_request(), 1);
+    let is_started = |name| mirrors::is_mirrored(cluster.machine.image(), name);
+    assert_eq!(["a.b", "c", "a_b"].map(is_started), [true, true, false]);
+}
+
+#[test]
 fn a_stop_that_loses_confirmed_records_is_not_in_order() {
     let (cluster, fine) = (&mut linked(), ErrorCode::None);
     let stop = |offset| Stop {

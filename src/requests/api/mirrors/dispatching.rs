@@ -1,6 +1,7 @@
 //! Gives the partitions of one link that this broker leads to one fetcher for each broker of the source.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,17 +13,18 @@ use super::actor::watch_over;
 use super::fetching::{self, Job, Shared};
 use super::leading::{self, Halt, Led};
 use super::source::{self, Missing};
+use super::stale_epochs;
 use crate::api::context::Context;
 use crate::client::mirrors::link::{Link, REFRESH_MS, THROTTLE};
 use crate::client::mirrors::state::Phase;
-use crate::client::{self, Cluster};
+use crate::client::{self, Cluster, Security};
 use crate::replication::quota::ReplicationQuota;
 use crate::types::{TopicId, host_port};
 use crate::wire::messages::metadata::MetadataResponse;
 
 /// The least time between two questions for the source's leaders, and the time after a failed one.
 const ASKING_PAUSES: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(1)];
-/// The time before files of the link that could not be read are read again.
+/// The time between two looks at the files of the link.
 const SETTINGS_PAUSE: Duration = Duration::from_secs(5);
 /// Keeps a deadline within the range of the clock.
 const REFRESH_MS_MAX: i64 = 86_400_000;
@@ -57,11 +59,32 @@ async fn load_settings(context: &Context, link: &Link) -> client::Settings {
     }
 }
 
+/// Reads the trust store and the certificate again when their files change, for all connections of the link on this
+/// broker. A keytab is read at each login.
+async fn watch_files(link: &Link, security: Security) -> Infallible {
+    if !link.protocol().ends_with("SSL") {
+        return std::future::pending().await;
+    }
+    let mut known = None;
+    loop {
+        sleep(SETTINGS_PAUSE).await;
+        let shared = security.clone();
+        let read = crate::blocking::spawn_blocking(move || shared.reload()).await;
+        let failure = read.ok().and_then(Result::err);
+        if let Some(why) = failure.as_ref().filter(|_| failure != known) {
+            tracing::warn!(link = %link.name, %why, "a mirror keeps its former certificates");
+        }
+        known = failure;
+    }
+}
+
 /// The source's metadata.
 struct View {
     source: Cluster,
-    /// The last answer, or the reason why there is none.
-    metadata: Result<MetadataResponse, String>,
+    /// The last answer, with its topics and partitions in order.
+    metadata: MetadataResponse,
+    /// The error of the last question. The known leaders may still answer.
+    failure: Option<String>,
     /// The topics of the last question, each with the id that it must have.
     topics: BTreeSet<(String, TopicId)>,
     asked_at: Instant,
@@ -84,12 +107,27 @@ impl View {
             return;
         }
         let answer = self.source.metadata(Some(&names), false).await;
-        self.asked_at = Instant::now();
-        self.due_at = self.asked_at + if answer.is_ok() { interval } else { ASKING_PAUSES[1] };
-        // The known leaders may still answer.
-        if answer.is_ok() || self.metadata.is_err() || !is_covered {
-            self.metadata = answer.map_err(|error| format!("The source does not answer: {error}"));
+        let pause = if answer.is_ok() { interval } else { ASKING_PAUSES[1] };
+        match answer {
+            Ok(mut metadata) => {
+                Box::pin(stale_epochs::correct(&mut self.source, &mut metadata)).await;
+                metadata.topics.sort_by(|one, other| one.name.cmp(&other.name));
+                for topic in &mut metadata.topics {
+                    topic.partitions.sort_by_key(|partition| partition.partition_index);
+                }
+                (self.metadata, self.failure) = (metadata, None);
+            }
+            Err(error) => {
+                let error = self.source.with_cause(error);
+                self.failure = Some(format!("The source does not answer: {error}"));
+                if !is_covered {
+                    // It may have a former topic of the same name.
+                    self.metadata = MetadataResponse::default();
+                }
+            }
         }
+        self.asked_at = Instant::now();
+        self.due_at = self.asked_at + pause;
         self.topics = topics;
     }
 
@@ -103,15 +141,19 @@ impl View {
         if led.replica.is_tiered() {
             return Err(led.fail("A topic with tiered storage cannot be mirrored into.".to_owned()));
         }
-        let metadata = self.metadata.as_ref().map_err(|why| Halt::Problem(why.clone()))?;
-        let name = &led.replica.name;
-        let topic = match source::find(metadata, &name.topic, &led.mirror) {
+        // An old answer that lacks the leader is not the cause.
+        let problem = |why: String| Halt::Problem(self.failure.clone().unwrap_or(why));
+        let (metadata, name) = (&self.metadata, &led.replica.name);
+        let at = metadata.topics.binary_search_by(|it| it.name.as_deref().cmp(&Some(&name.topic)));
+        let topic = at.ok().and_then(|at| metadata.topics.get(at));
+        let topic = match source::identify(metadata, topic, &name.topic, &led.mirror) {
             Ok(topic) => topic,
-            Err(Missing::ForNow(why)) => return Err(Halt::Problem(why)),
+            Err(Missing::ForNow(why)) => return Err(problem(why)),
             Err(Missing::ForGood(why)) => return Err(led.fail(why)),
         };
-        let leaderless = || Halt::Problem("The partition has no leader at the source.".to_owned());
-        let partition = topic.partitions.iter().find(|it| it.partition_index == name.partition);
+        let leaderless = || problem("The partition has no leader at the source.".to_owned());
+        let at = topic.partitions.binary_search_by_key(&name.partition, |it| it.partition_index);
+        let partition = at.ok().and_then(|at| topic.partitions.get(at));
         let partition = partition.filter(|it| it.leader_epoch >= 0).ok_or_else(leaderless)?;
         let broker = metadata.brokers.iter().find(|broker| broker.node_id == partition.leader_id);
         let broker = broker.ok_or_else(leaderless)?;
@@ -124,11 +166,20 @@ impl View {
 type Fetchers = BTreeMap<String, (watch::Sender<Vec<Job>>, AbortHandle)>;
 
 pub(super) async fn run(context: Arc<Context>, link: Link) {
-    let (mut shown, interval) = (context.shown.subscribe(), refresh_interval(&link));
     let settings = load_settings(&context, &link).await;
-    let (source, now) = (source::cluster(&link, settings.clone()), Instant::now());
-    let (metadata, topics) = (Err(String::new()), BTreeSet::new());
-    let mut view = View { source, metadata, topics, asked_at: now, due_at: now };
+    let security = settings.route.security.clone();
+    tokio::select! {
+        biased;
+        () = dispatch(context, &link, settings) => {}
+        never = watch_files(&link, security) => match never {},
+    }
+}
+
+async fn dispatch(context: Arc<Context>, link: &Link, settings: client::Settings) {
+    let (mut shown, interval) = (context.shown.subscribe(), refresh_interval(link));
+    let (source, now) = (source::cluster(link, settings.clone()), Instant::now());
+    let (metadata, topics) = (MetadataResponse::default(), BTreeSet::new());
+    let mut view = View { source, metadata, failure: None, topics, asked_at: now, due_at: now };
     let shared = Arc::new(Shared {
         context: context.clone(),
         settings,
@@ -138,7 +189,7 @@ pub(super) async fn run(context: Arc<Context>, link: Link) {
     });
     let (mut fetchers, mut tasks) = (Fetchers::new(), JoinSet::new());
     loop {
-        let all = wanted(&context, &link);
+        let all = wanted(&context, link);
         view.refresh(&all, interval).await;
         let (mut jobs, mut reports) = (BTreeMap::<String, Vec<Job>>::new(), Vec::new());
         for led in &all {

@@ -3,7 +3,8 @@
 //! # In which order to read
 //!
 //! 1. `machine`: where logs are cut, and the markers of a stop. `controller::mirrors` has the phases of a topic.
-//! 2. `requests` answers the tools, and `source` asks the other cluster before a start.
+//! 2. `requests` answers the tools. Before a start, `starting` and `source` ask the other cluster, and `topic_settings`
+//!    says which of its settings a topic gets.
 //! 3. [`actor`] runs a task for each link. There `dispatching` gives the partitions that this broker leads to one
 //!    `fetching` task for each broker of the source. `copying` and `leading` change their logs, and report to the
 //!    controller.
@@ -32,7 +33,10 @@ mod machine;
 pub(super) mod requests;
 mod settling;
 mod source;
+mod stale_epochs;
+mod starting;
 mod steward;
+mod topic_settings;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

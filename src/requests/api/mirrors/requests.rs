@@ -9,11 +9,12 @@
 
 use std::time::Duration;
 
-use super::{copier, settling, source};
+use super::{copier, settling, source, starting};
 use crate::api::context::{Call, Context, ListenerKind};
 use crate::api::{forward, permissions};
 use crate::client::identity;
 use crate::client::mirrors::link::{OWNER, is_secret};
+use crate::client::mirrors::many::{SEND_ALONE, TOPICS_MAX};
 use crate::client::mirrors::state::Stored;
 use crate::client::mirrors::{
     ACTION, LINK, PREVIEW, REPORT, TOPIC, TRUNCATE, entry_of, resource_with,
@@ -39,46 +40,69 @@ fn invalid(text: &str) -> ApiError {
     ApiError::new(ErrorCode::InvalidRequest, text)
 }
 
+fn refusal(resource: &AlterConfigsResource, error: &ApiError) -> AlterConfigsResourceResponse {
+    AlterConfigsResourceResponse {
+        error_code: error.code.code(),
+        error_message: Some(error.text().to_owned()),
+        resource_type: resource.resource_type,
+        resource_name: resource.resource_name.clone(),
+        ..Default::default()
+    }
+}
+
 /// Changes links or mirrored topics.
 pub(in crate::api) async fn alter(
     call: &Call,
-    request: IncrementalAlterConfigsRequest,
+    mut request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
-    try_alter(call, request.clone()).await.unwrap_or_else(|error| {
-        let refused = |resource: AlterConfigsResource| AlterConfigsResourceResponse {
-            error_code: error.code.code(),
-            error_message: Some(error.text().to_owned()),
-            resource_type: resource.resource_type,
-            resource_name: resource.resource_name,
-            ..Default::default()
-        };
-        let responses = request.resources.into_iter().map(refused).collect();
-        IncrementalAlterConfigsResponse { responses, ..Default::default() }
-    })
+    let mut responses = Vec::new();
+    match try_alter(call, &mut request, &mut responses).await {
+        Ok(decided) => responses.extend(decided),
+        Err(error) => responses.extend(request.resources.iter().map(|one| refusal(one, &error))),
+    }
+    IncrementalAlterConfigsResponse { responses, ..Default::default() }
 }
 
+/// Whether the resources may share a request: topics with the same action, and for a start the same link.
+fn are_alike(all: &[AlterConfigsResource]) -> bool {
+    let is_alike = |pair: &[AlterConfigsResource]| {
+        let is_same = |name: &&str| entry_of(&pair[0], name) == entry_of(&pair[1], name);
+        pair.iter().all(|one| one.resource_type == TOPIC) && [ACTION, "link"].iter().all(is_same)
+    };
+    all.len() <= TOPICS_MAX && all.windows(2).all(is_alike)
+}
+
+/// Returns the controller's responses. A resource that this broker refuses leaves `request`, and is in `refused`.
 async fn try_alter(
     call: &Call,
-    mut request: IncrementalAlterConfigsRequest,
-) -> Result<IncrementalAlterConfigsResponse, ApiError> {
-    if request.resources.iter().all(|resource| resource.resource_type == REPORT) {
+    request: &mut IncrementalAlterConfigsRequest,
+    refused: &mut Vec<AlterConfigsResourceResponse>,
+) -> Result<Vec<AlterConfigsResourceResponse>, ApiError> {
+    let all = &mut request.resources;
+    if all.iter().all(|resource| resource.resource_type == REPORT) {
         call.check_cluster(&permissions::ALTER_PARTITION)?;
-    } else {
-        let [resource] = request.resources.as_mut_slice() else {
-            return Err(invalid("A request changes one cluster mirror or one topic."));
-        };
-        authorize(call, resource)?;
-        copier::owner::stamp(call, resource);
-        let is_start =
-            resource.resource_type == TOPIC && entry_of(resource, ACTION) == Some("start");
+    } else if are_alike(all) {
+        all.retain(|resource| {
+            let allowed = authorize(call, resource);
+            allowed.map_err(|code| refused.push(refusal(resource, &code.into()))).is_ok()
+        });
+        all.iter_mut().for_each(|resource| copier::owner::stamp(call, resource));
+        let is_start = all.first().is_some_and(|resource| {
+            resource.resource_type == TOPIC && entry_of(resource, ACTION) == Some("start")
+        });
         if is_start && call.session.kind == ListenerKind::Broker {
-            *resource = planned(&call.context, resource).await?;
+            *all = Box::pin(all_planned(&call.context, all, refused)).await?;
         } else if is_start && call.session.misdirected.is_none() {
             // Not in a broker's envelope, so nobody has asked the source or the nodes.
             call.check_cluster(&permissions::ALTER_PARTITION)?;
         }
+    } else {
+        return Err(invalid(SEND_ALONE));
     }
-    Ok(forward::ask(call, request, None).await?)
+    if all.is_empty() {
+        return Ok(Vec::new());
+    }
+    Ok(forward::ask(call, request.clone(), None).await?.responses)
 }
 
 fn authorize(call: &Call, resource: &AlterConfigsResource) -> Result<(), ErrorCode> {
@@ -98,15 +122,33 @@ fn authorize(call: &Call, resource: &AlterConfigsResource) -> Result<(), ErrorCo
     }
 }
 
-/// A start with the facts that the controller needs.
-async fn planned(
+/// The starts of one link for which the source has a plan. The others are added to `refused`.
+async fn all_planned(
     context: &Context,
-    resource: &AlterConfigsResource,
-) -> Result<AlterConfigsResource, ApiError> {
-    let (image, name) = (context.image(), resource.resource_name.as_str());
+    starts: &[AlterConfigsResource],
+    refused: &mut Vec<AlterConfigsResourceResponse>,
+) -> Result<Vec<AlterConfigsResource>, ApiError> {
+    let (image, mut all) = (context.image(), Vec::new());
     check_nodes(context, &image).await?;
-    let link = entry_of(resource, "link").unwrap_or_default();
-    let plan = source::plan(context, &image, link, name).await?;
+    let link = starts.first().and_then(|start| entry_of(start, "link")).unwrap_or_default();
+    let names: Vec<_> = starts.iter().map(|start| start.resource_name.clone()).collect();
+    for (start, plan) in starts.iter().zip(starting::plan_all(context, &image, link, &names).await?)
+    {
+        match plan {
+            Ok(plan) => all.push(planned(&image, start, plan)),
+            Err(error) => refused.push(refusal(start, &error)),
+        }
+    }
+    Ok(all)
+}
+
+/// A start with the facts that the controller needs.
+fn planned(
+    image: &Image,
+    resource: &AlterConfigsResource,
+    plan: source::Plan,
+) -> AlterConfigsResource {
+    let name = resource.resource_name.as_str();
     let given = |key: &str, default: &str| entry_of(resource, key).unwrap_or(default).to_owned();
     let facts = [
         ("plan", plan.mirror.encode()),
@@ -119,7 +161,7 @@ async fn planned(
     let facts = facts.into_iter().chain(plan.keep.into_iter().map(kept));
     let settings = plan.settings.into_iter().map(|(key, value)| (format!("config.{key}"), value));
     let entries = facts.map(|(key, value)| (key.to_owned(), Some(value))).chain(settings);
-    Ok(resource_with((TOPIC, name), "start", entries))
+    resource_with((TOPIC, name), "start", entries)
 }
 
 /// Refuses while nodes of Kafka take part: they would accept writes to a mirrored topic.
@@ -201,7 +243,11 @@ async fn entries(call: &Call, resource: &DescribeConfigsResource) -> Result<Entr
             }
         }
         TOPIC => {
-            for (topic, mirror) in mirrors::mirrors(&image).filter(|it| is_wanted(&it.0.name)) {
+            let named = image.topics.by_name(name);
+            let named =
+                named.and_then(|topic| Some((topic, mirrors::mirror_of(&image, topic.id)?)));
+            let all = name.is_empty().then(|| mirrors::mirrors(&image));
+            for (topic, mirror) in named.into_iter().chain(all.into_iter().flatten()) {
                 let one = super::describe(context, &image, topic, mirror);
                 entries.push((one.topic.clone(), Some(one.mirror.encode())));
                 entries.extend(one.partitions.iter().map(|status| {

@@ -6,36 +6,23 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 
 use super::machine;
+use super::topic_settings::Changes;
 use crate::api::context::Context;
 use crate::client::mirrors::link::{BOOTSTRAP, Link};
 use crate::client::mirrors::state::{Described, Mirror, Phase, Point, Stored, plain_reason};
 use crate::client::{self, ClientError, Cluster, Protection, Route, Security};
-use crate::config::{Config, java_switch, master_key};
+use crate::config::{Config, java_switch};
 use crate::error::{ApiError, ErrorCode};
 use crate::metadata::topics::TopicImage;
 use crate::metadata::{Image, mirrors};
 use crate::sasl::{self, Login, Mechanism};
 use crate::tls;
-use crate::wire::messages::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
 use crate::wire::messages::metadata::{MetadataResponse, MetadataResponseTopic};
 
 /// How long the source may take to accept a connection, or to name its leaders.
 const PATIENCE: Duration = Duration::from_secs(3);
-/// The settings that a new topic has from its first moment: with others it might drop records, or refuse them later.
-const FIRST_SETTINGS: [&str; 6] = [
-    "cleanup.policy",
-    "delete.retention.ms",
-    "max.message.bytes",
-    "min.compaction.lag.ms",
-    "retention.bytes",
-    "retention.ms",
-];
-/// The setting of a topic that is encrypted on the disk. Its keys belong to one cluster.
-const ENCRYPTION: &str = "encryption.key";
 /// The most addresses that are tried at once.
 const GREETED_MAX: usize = 32;
-/// The source of a value in DescribeConfigs that nobody has set.
-const DEFAULT: i8 = 5;
 
 /// Reads the files that the link names. The error has no secret.
 fn security(link: &Link, config: &Config) -> Result<Security, String> {
@@ -58,6 +45,17 @@ fn security(link: &Link, config: &Config) -> Result<Security, String> {
         protection.login = Some(Arc::new(login));
     }
     Ok(Security::new(protection))
+}
+
+/// The name with which a link logs in, if it does so with a password. Such a login needs no file.
+pub(super) fn user(link: &Link) -> Option<String> {
+    let name = link.get("sasl.mechanism")?.trim();
+    let has_password = name == "PLAIN" || name.starts_with("SCRAM-");
+    let setting = |_: Mechanism, key: &str| {
+        link.get(key).filter(|_| key == "sasl.jaas.config").map(str::to_owned)
+    };
+    let login = Login::load(Mechanism::from_name(name).filter(|_| has_password)?, &setting).ok()?;
+    login.password_user().map(str::to_owned)
 }
 
 /// The settings of connections over `link`.
@@ -84,17 +82,19 @@ fn cluster_at(bootstrap: &str, settings: client::Settings) -> Cluster {
     Cluster::new(bootstrap, settings, PATIENCE)
 }
 
-/// The source, connected at the first of its addresses that answers. All are tried at once, for a caller in a hurry.
+/// The source, connected at the first of its addresses that answers. All are tried at once, and only once.
 pub(super) async fn greeted(
     link: &Link,
     settings: client::Settings,
 ) -> Result<Cluster, ClientError> {
     let mut attempts = JoinSet::new();
     for address in link.get(BOOTSTRAP).unwrap_or_default().split(',').take(GREETED_MAX) {
-        let mut one = cluster_at(address, settings.clone());
+        let mut one = cluster_at(address, settings.clone()).within(Duration::ZERO);
         attempts.spawn_local(async move {
-            let opened = Box::pin(one.any()).await;
-            opened.map(|_| one)
+            match Box::pin(one.any()).await {
+                Ok(_) => Ok(one.within(PATIENCE)),
+                Err(error) => Err(one.with_cause(error)),
+            }
         });
     }
     let mut last = ClientError::Timeout("No address answers.".to_owned());
@@ -122,11 +122,21 @@ pub(super) fn find<'a>(
     name: &str,
     mirror: &Mirror,
 ) -> Result<&'a MetadataResponseTopic, Missing> {
+    identify(metadata, listed(metadata, name), name, mirror)
+}
+
+/// The same for a caller that has looked the name up itself.
+pub(super) fn identify<'a>(
+    metadata: &MetadataResponse,
+    topic: Option<&'a MetadataResponseTopic>,
+    name: &str,
+    mirror: &Mirror,
+) -> Result<&'a MetadataResponseTopic, Missing> {
     let (cluster, wanted) = (metadata.cluster_id.as_deref(), &mirror.source_cluster);
     if let Some(cluster) = cluster.filter(|cluster| *cluster != wanted.as_str()) {
         return Err(Missing::ForGood(format!("The source is cluster {cluster}, not {wanted}.")));
     }
-    let topic = named(metadata, name).map_err(|error| Missing::ForNow(error.text().to_owned()))?;
+    let topic = answered(topic, name).map_err(|error| Missing::ForNow(error.text().to_owned()))?;
     let (id, wanted) = (topic.topic_id, mirror.source_topic);
     if !id.is_zero() && !wanted.is_zero() && id != wanted {
         return Err(Missing::ForGood(format!(
@@ -136,11 +146,14 @@ pub(super) fn find<'a>(
     Ok(topic)
 }
 
-fn named<'a>(
-    metadata: &'a MetadataResponse,
+fn listed<'a>(metadata: &'a MetadataResponse, name: &str) -> Option<&'a MetadataResponseTopic> {
+    metadata.topics.iter().find(|topic| topic.name.as_deref() == Some(name))
+}
+
+fn answered<'a>(
+    topic: Option<&'a MetadataResponseTopic>,
     name: &str,
 ) -> Result<&'a MetadataResponseTopic, ApiError> {
-    let topic = metadata.topics.iter().find(|topic| topic.name.as_deref() == Some(name));
     let code = topic.and_then(|topic| ErrorCode::from_code(topic.error_code));
     let code = code.unwrap_or(ErrorCode::UnknownTopicOrPartition);
     let refusal =
@@ -155,102 +168,80 @@ pub(super) struct Plan {
     pub(super) partitions: usize,
     /// The part that each partition of an existing topic may keep.
     pub(super) keep: Vec<Point>,
-    /// The settings of a new topic.
-    pub(super) settings: Vec<(String, Option<String>)>,
+    /// The settings that the topic gets at once.
+    pub(super) settings: Changes,
 }
 
-fn unanswered(error: ClientError) -> ApiError {
+pub(super) fn unanswered(error: ClientError) -> ApiError {
     let text = plain_reason(&format!("The source cannot be asked: {error}"));
     ApiError::new(ErrorCode::InvalidRequest, text)
 }
 
-fn refused(text: String) -> ApiError {
+pub(super) fn refused(text: String) -> ApiError {
     ApiError::new(ErrorCode::PolicyViolation, text)
 }
 
-/// Asks the source of the link `link` about the topic `name`.
+/// The source of a link, with its metadata of some topics.
+pub(super) struct Opened {
+    pub(super) link: Link,
+    pub(super) source: Cluster,
+    metadata: MetadataResponse,
+}
+
+impl Opened {
+    pub(super) async fn new(
+        context: &Context,
+        image: &Image,
+        link: &str,
+        names: &[String],
+    ) -> Result<Self, ApiError> {
+        let unknown = format!("There is no cluster mirror '{link}'.");
+        let link = mirrors::link(image, link);
+        let link = link.ok_or_else(|| ApiError::new(ErrorCode::ResourceNotFound, unknown))?;
+        let settings = settings(context, &link).await;
+        let settings = settings.map_err(|why| ApiError::new(ErrorCode::InvalidConfig, why))?;
+        let mut source = cluster(&link, settings);
+        let metadata = source.metadata(Some(names), false).await;
+        let metadata = metadata.map_err(|error| unanswered(source.with_cause(error)))?;
+        Ok(Self { link, source, metadata })
+    }
+
+    /// The plan for the records of one of the topics. `starting` adds the rest.
+    pub(super) async fn plan(
+        &mut self,
+        context: &Context,
+        image: &Image,
+        name: &str,
+    ) -> Result<Plan, ApiError> {
+        let theirs = answered(listed(&self.metadata, name), name)?;
+        if theirs.partitions.iter().all(|partition| partition.leader_epoch < 0) {
+            return Err(refused(
+                "The source names no leader epochs: Kafka has them from 2.1 on.".into(),
+            ));
+        }
+        let mirror = Mirror {
+            link: self.link.name.clone(),
+            source_cluster: self.metadata.cluster_id.clone().unwrap_or_default(),
+            source_topic: theirs.topic_id,
+            ..Mirror::default()
+        };
+        let partitions = theirs.partitions.len();
+        let mut plan = Plan { mirror, partitions, keep: Vec::new(), settings: Vec::new() };
+        if let Some(ours) = image.topics.by_name(name) {
+            relate(context, image, &mut self.source, ours, &mut plan).await?;
+        }
+        Ok(plan)
+    }
+}
+
+/// Asks the source of the link `link` about the records of the topic `name`.
 pub(super) async fn plan(
     context: &Context,
     image: &Image,
     link: &str,
     name: &str,
 ) -> Result<Plan, ApiError> {
-    let unknown = format!("There is no cluster mirror '{link}'.");
-    let link = mirrors::link(image, link);
-    let link = link.ok_or_else(|| ApiError::new(ErrorCode::ResourceNotFound, unknown))?;
-    let settings = settings(context, &link).await;
-    let settings = settings.map_err(|why| ApiError::new(ErrorCode::InvalidConfig, why))?;
-    let mut source = cluster(&link, settings);
-    let metadata = source.metadata(Some(&[name.to_owned()]), false).await.map_err(unanswered)?;
-    let theirs = named(&metadata, name)?;
-    if theirs.partitions.iter().all(|partition| partition.leader_epoch < 0) {
-        return Err(refused(
-            "The source names no leader epochs: Kafka has them from 2.1 on.".into(),
-        ));
-    }
-    let mirror = Mirror {
-        link: link.name,
-        source_cluster: metadata.cluster_id.clone().unwrap_or_default(),
-        source_topic: theirs.topic_id,
-        ..Mirror::default()
-    };
-    let partitions = theirs.partitions.len();
-    let mut plan = Plan { mirror, partitions, keep: Vec::new(), settings: Vec::new() };
-    match image.topics.by_name(name) {
-        Some(ours) => relate(context, image, &mut source, ours, &mut plan).await?,
-        None => {
-            plan.settings = first_settings(&mut source, name).await.map_err(unanswered)?;
-            check_encryption(name, &mut plan.settings, context.config.load().log_encryption_key())?;
-            // Without the permission to ask, a later way back may copy more than the difference.
-            let theirs = their_mirror(&mut source, name).await.ok().flatten();
-            plan.mirror.generation = theirs.map_or(0, |it| it.mirror.generation.saturating_add(1));
-        }
-    }
-    Ok(plan)
-}
-
-/// Takes the source's key out of a new topic's settings. Refuses if the records would be in clear here. `own_key` is
-/// this cluster's key for all topics.
-fn check_encryption(
-    name: &str,
-    settings: &mut Vec<(String, Option<String>)>,
-    own_key: &str,
-) -> Result<(), ApiError> {
-    let theirs = settings.iter().find(|(key, _)| key == ENCRYPTION);
-    let is_encrypted = theirs.and_then(|(_, value)| master_key(value.as_deref()?)).is_some();
-    settings.retain(|(key, _)| key != ENCRYPTION);
-    if is_encrypted && master_key(own_key).is_none() {
-        return Err(refused(format!(
-            "Topic '{name}' is encrypted at the source. Create it here with an {ENCRYPTION}, or with \
-             {ENCRYPTION}=none, and start it then."
-        )));
-    }
-    Ok(())
-}
-
-/// The values of [`FIRST_SETTINGS`] and of [`ENCRYPTION`] that are set at the source.
-async fn first_settings(
-    source: &mut Cluster,
-    name: &str,
-) -> Result<Vec<(String, Option<String>)>, ClientError> {
-    let keys: Vec<_> = FIRST_SETTINGS.into_iter().chain([ENCRYPTION]).map(str::to_owned).collect();
-    let resource = DescribeConfigsResource {
-        resource_type: 2,
-        resource_name: name.to_owned(),
-        configuration_keys: Some(keys.clone()),
-        ..Default::default()
-    };
-    let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
-    let mut settings = Vec::new();
-    for result in source.ask(&request).await?.results {
-        ClientError::check(result.error_code, result.error_message)?;
-        let set = result
-            .configs
-            .into_iter()
-            .filter(|config| config.config_source != DEFAULT && keys.contains(&config.name));
-        settings.extend(set.map(|config| (config.name, config.value)));
-    }
-    Ok(settings)
+    Opened::new(context, image, link, &[name.to_owned()]).await?.plan(context, image, name).await
 }
 
 /// The state of the topic at the source, if that has mirrored it too.
@@ -305,19 +296,4 @@ async fn relate(
     let shared = |index: usize| stops.get(index).map_or(Point::NOTHING, machine::shared);
     plan.keep = (0..ours.partitions.len()).map(shared).collect();
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_encrypted_topic_is_not_created_in_clear() {
-        let checked = |theirs: &str, own_key: &str| {
-            let mut settings = vec![(ENCRYPTION.to_owned(), Some(theirs.to_owned()))];
-            check_encryption("t", &mut settings, own_key).ok().map(|()| settings.len())
-        };
-        assert_eq!((checked("k", ""), checked("k", "none")), (None, None));
-        assert_eq!((checked("k", "all"), checked("none", "")), (Some(0), Some(0)));
-    }
 }

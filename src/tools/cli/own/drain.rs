@@ -146,9 +146,7 @@ async fn conclude(
     }
     if stuck > 0 {
         let count = counted(stuck, "replica");
-        say(&format!(
-            "{count} cannot leave: {NO_TAKER}, or the partition has no leader\n"
-        ));
+        say(&format!("{count} cannot leave: {NO_TAKER}, or the partition has no leader\n"));
     }
     if !is_emptied && stuck == 0 {
         say("it is not empty yet: run this command again\n");

@@ -1,4 +1,4 @@
-//! The comparisons of the copier: which offsets, settings, ACLs and quotas must change here. Pure.
+//! The comparisons of the copier: which offsets, ACLs and quotas must change here. Pure.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -6,33 +6,9 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use crate::client::mirrors::link::Filter;
 use crate::client::offsets::Committed;
 use crate::metadata::acls::Acl;
-use crate::metadata::configs::ConfigMap;
 use crate::metadata::quotas::QuotaMap;
 use crate::types::{LeaderEpoch, NONE, Offset, TopicPartition};
 
-/// The settings that describe a topic's records. The others belong to a cluster: to its replicas, disks and keys.
-pub(super) const PORTABLE: [&str; 20] = [
-    "cleanup.policy",
-    "compression.gzip.level",
-    "compression.lz4.level",
-    "compression.type",
-    "compression.zstd.level",
-    "delete.retention.ms",
-    "index.interval.bytes",
-    "max.compaction.lag.ms",
-    "max.message.bytes",
-    "message.timestamp.after.max.ms",
-    "message.timestamp.before.max.ms",
-    "message.timestamp.type",
-    "min.cleanable.dirty.ratio",
-    "min.compaction.lag.ms",
-    "retention.bytes",
-    "retention.ms",
-    "segment.bytes",
-    "segment.index.bytes",
-    "segment.jitter.ms",
-    "segment.ms",
-];
 /// The resource types of topics, groups and transactional ids. Rights on a cluster are not for another one.
 const ACL_TYPES: [i8; 3] = [2, 3, 5];
 const PREFIXED: i8 = 4;
@@ -117,20 +93,6 @@ impl Written {
     }
 }
 
-/// The settings to set, or without a value to delete. In `theirs`, a setting at its default has no value.
-pub(super) fn setting_changes(
-    theirs: Vec<(String, Option<String>)>,
-    ours: Option<&ConfigMap>,
-    filter: &Filter,
-) -> Vec<(String, Option<String>)> {
-    let differs = |(key, value): &(String, Option<String>)| {
-        PORTABLE.contains(&key.as_str())
-            && ours.and_then(|ours| ours.get(key)) != value.as_ref()
-            && filter.matches(key)
-    };
-    theirs.into_iter().filter(differs).collect()
-}
-
 /// Whether an ACL of the source belongs here.
 pub(super) fn is_acl_wanted(acl: &Acl, filter: &Filter) -> bool {
     ACL_TYPES.contains(&acl.resource_type) && filter.matches(&acl.resource_name)
@@ -212,23 +174,6 @@ mod tests {
         assert!(!narrows(&acl("ord", 3, "User:a", 3), &grant));
         assert!(!narrows(&acl("*", 3, "User:a", 4), &grant));
         assert!(!narrows(&acl("*", 3, "User:a", 3), &acl("orders", 3, "User:b", 3)));
-    }
-
-    #[test]
-    fn only_portable_settings_that_differ_change() {
-        let set = |key: &str, value: Option<&str>| (key.to_owned(), value.map(str::to_owned));
-        let ours = ["retention.ms", "retention.bytes", "segment.ms"];
-        let ours: ConfigMap = ours.map(|key| (key.to_owned(), "1".to_owned())).into();
-        let changed = [set("cleanup.policy", Some("compact")), set("retention.bytes", None)];
-        let kept = [
-            set("retention.ms", Some("1")),
-            set("segment.ms", Some("2")),
-            set("compression.type", None),
-            set("remote.storage.enable", Some("true")),
-        ];
-        let filter =
-            link("mirror.topic.properties.exclude", "segment.*").filter("topic.properties");
-        assert_eq!(setting_changes([&changed[..], &kept].concat(), Some(&ours), &filter), changed);
     }
 
     #[test]

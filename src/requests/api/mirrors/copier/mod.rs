@@ -8,6 +8,8 @@
 //! * All changes here are requests of the link's owner. So a link gives nobody a right.
 //! * A stop in order is sealed only after a round that has compared the offsets of all groups with the final logs.
 //! * No offset is written for a topic whose phase has changed since the round began. `fence` asks the controller.
+//! * A topic never gets settings with which it keeps less than its source. While it is paused, has failed or fails
+//!   over, it gets none with which it keeps less than before.
 //! * No ACL, quota or schema is deleted, and no schema is replaced.
 
 mod access;
@@ -32,6 +34,7 @@ use self::fence::Fence;
 use super::source::{self, Missing};
 use crate::api::context::Context;
 use crate::api::schemas::Registry;
+use crate::client::mirrors::SOURCE_USER;
 use crate::client::mirrors::copier::{Outcome, Part};
 use crate::client::mirrors::link::{Link, QUOTAS, SCHEMAS, SYNC_MS};
 use crate::client::mirrors::state::{Mirror, Phase, plain_reason};
@@ -61,6 +64,8 @@ pub(super) type Outcomes = BTreeMap<(String, Part), (Outcome, u64)>;
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Occasion {
     Interval,
+    /// The logs of existing topics have been compared with the source's, so all their settings can follow.
+    Alignment,
     StopInOrder,
     FailOver,
 }
@@ -106,7 +111,8 @@ impl Round<'_> {
         let mut confirmed = Vec::new();
         for some in topics.chunks(BATCH) {
             let names: Vec<_> = some.iter().map(|(topic, _)| topic.name.to_string()).collect();
-            let metadata = self.source.metadata(Some(&names), false).await.map_err(at_source)?;
+            let metadata = self.source.metadata(Some(&names), false).await;
+            let metadata = metadata.map_err(|error| at_source(self.source.with_cause(error)))?;
             for (topic, mirror) in some {
                 match source::find(&metadata, &topic.name, mirror) {
                     Ok(_) => confirmed.push((topic.clone(), mirror.clone())),
@@ -118,6 +124,10 @@ impl Round<'_> {
         }
         Ok(confirmed)
     }
+}
+
+fn is_running((_, mirror): &Mirrored) -> bool {
+    mirror.phase != Phase::Paused
 }
 
 fn is_on(link: &Link, part: Part) -> bool {
@@ -134,8 +144,10 @@ fn is_on(link: &Link, part: Part) -> bool {
 /// The entries of the response to `client::mirrors::copier_status`.
 pub(super) fn entries(context: &Context, link: &Link) -> Vec<(String, Option<String>)> {
     let mut entries = vec![("owner".to_owned(), Some(owner::of(link).principal.as_str().into()))];
+    entries.extend(source::user(link).map(|user| (SOURCE_USER.to_owned(), Some(user))));
+    let all = context.mirrors.copied.lock();
     for part in Part::ALL.into_iter().filter(|part| is_on(link, *part)) {
-        if let Some((outcome, _)) = context.mirrors.copied.lock().get(&(link.name.clone(), part)) {
+        if let Some((outcome, _)) = all.get(&(link.name.clone(), part)).filter(|it| it.0.at != 0) {
             entries.push((part.name().to_owned(), Some(outcome.encode())));
         }
     }
@@ -154,6 +166,10 @@ pub(super) struct Copier<'a> {
 
 impl<'a> Copier<'a> {
     pub(super) fn new(context: &'a Arc<Context>, link: &'a Link) -> Self {
+        // The rounds with former settings say nothing about these.
+        let mut all = context.mirrors.copied.lock();
+        let former = all.iter_mut().filter(|((name, _), _)| *name == link.name);
+        former.for_each(|(_, (outcome, _))| *outcome = Outcome::default());
         let refused = parking_lot::Mutex::default();
         Self { context, link, written: Mutex::default(), schemas: Mutex::default(), refused }
     }
@@ -183,29 +199,33 @@ impl<'a> Copier<'a> {
     /// Makes a round at each interval, for ever.
     pub(super) async fn run(&self) {
         let interval = Duration::from_millis(self.link.number(SYNC_MS).unsigned_abs());
-        let mut last: Option<Instant> = None;
+        let (mut last, mut pause) = (None::<Instant>, Duration::ZERO);
         loop {
-            sleep(interval.min(TICK)).await;
+            sleep(std::mem::replace(&mut pause, interval.min(TICK))).await;
             let image = self.context.image();
             if image.cluster.alive_brokers().next().is_none_or(|it| it.id != self.context.node_id) {
                 continue;
             }
             let is_live = |mirror: &Mirror| {
                 mirror.link == self.link.name
-                    && matches!(mirror.phase, Phase::Mirroring | Phase::Draining)
+                    && matches!(mirror.phase, Phase::Mirroring | Phase::Paused | Phase::Draining)
             };
             let live = mirrors::mirrors(&image).filter(|(_, mirror)| is_live(mirror));
             let topics: Vec<_> = live.map(|(topic, mirror)| (topic.clone(), mirror)).collect();
             let is_due = last.is_none_or(|last| last.elapsed() >= interval);
             // Soon after the cut of a way back, before consumers have made new progress here.
-            let is_cut = topics.iter().any(|(topic, _)| groups::awaits_rewind(&image, topic));
+            let is_cut = |one: &&Mirrored| is_running(one) && groups::awaits_rewind(&image, &one.0);
+            let cut: Vec<_> = topics.iter().filter(is_cut).cloned().collect();
             drop(image);
             if is_due {
                 self.round(Occasion::Interval, &topics).await;
                 last = Some(Instant::now());
-            } else if is_cut && let Ok(written) = self.written.try_lock() {
+            } else if !cut.is_empty() {
                 // A round that has the lock does it itself, and must not be undone.
-                self.rewind(&topics, &written).await;
+                if let Ok(written) = self.written.try_lock() {
+                    self.rewind(&cut, &written).await;
+                }
+                self.round(Occasion::Alignment, &cut).await;
             }
         }
     }
@@ -242,15 +262,22 @@ impl<'a> Copier<'a> {
     /// The source of a round.
     async fn source(&self, occasion: Occasion, topics: &[Mirrored]) -> Result<Cluster, String> {
         let settings = source::settings(self.context, self.link).await?;
-        // Silence proves nothing: the topics may have been paused, or have other leaders.
-        if occasion == Occasion::FailOver && self.is_silent(topics) {
+        if occasion == Occasion::FailOver {
+            // Silence proves nothing: the topics may have been paused, or have other leaders.
+            let limit = if self.is_silent(topics) { GREETING_MAX } else { FAIL_OVER_MAX };
             let greeting = Box::pin(source::greeted(self.link, settings));
-            let greeted = timeout_at(Instant::now() + GREETING_MAX, greeting).await;
+            let greeted = timeout_at(Instant::now() + limit, greeting).await;
             return greeted
                 .map_err(|_| "The source does not answer.".to_owned())?
                 .map_err(at_source);
         }
-        Ok(source::cluster(self.link, settings))
+        let mut source = source::cluster(self.link, settings);
+        // Without topics no part may ask the source, and a wrong address or password would go unnoticed.
+        let is_used = mirrors::mirrors(&self.context.image()).any(|it| it.1.link == self.link.name);
+        if !is_used && let Err(error) = Box::pin(source.node_ids()).await {
+            return Err(at_source(source.with_cause(error)));
+        }
+        Ok(source)
     }
 
     fn here(&self) -> Cluster {
@@ -272,8 +299,10 @@ impl<'a> Copier<'a> {
     /// Returns whether the offsets of all groups have arrived.
     async fn round(&self, occasion: Occasion, topics: &[Mirrored]) -> bool {
         let (context, link, began) = (self.context, self.link, Instant::now());
-        let is_wanted = |part: &Part| {
-            is_on(link, *part) && (occasion == Occasion::Interval || *part != Part::Topics)
+        let is_wanted = |part: &Part| match occasion {
+            Occasion::Interval => is_on(link, *part),
+            Occasion::Alignment => *part == Part::Settings,
+            _ => is_on(link, *part) && *part != Part::Topics,
         };
         let parts: Vec<_> = Part::ALL.into_iter().filter(is_wanted).collect();
         let source = match self.source(occasion, topics).await {
@@ -306,7 +335,10 @@ impl<'a> Copier<'a> {
 
     async fn copy(&self, part: Part, round: &mut Round<'_>, topics: &[Mirrored]) -> Ended {
         match part {
-            Part::Groups => groups::copy(round, topics, &mut *self.written.lock().await).await,
+            Part::Groups => {
+                let running: Vec<_> = topics.iter().filter(|it| is_running(it)).cloned().collect();
+                groups::copy(round, &running, &mut *self.written.lock().await).await
+            }
             Part::Schemas => schemas::copy(round, &mut *self.schemas.lock().await).await,
             Part::Settings => {
                 self.name_missing_partitions(round, topics);

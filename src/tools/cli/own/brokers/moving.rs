@@ -59,7 +59,9 @@ pub(crate) async fn carry_out(
     for (number, stage) in (1..).zip(&stages) {
         if stages.len() > 1 {
             let count = stages.len();
-            complain(&format!("stage {number} of {count}: only this command begins the next one\n"));
+            complain(&format!(
+                "stage {number} of {count}: only this command begins the next one\n"
+            ));
         }
         carry_out_stage(cluster, &layout, stage, rate).await?;
         for (place, replicas) in stage {

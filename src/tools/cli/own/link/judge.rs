@@ -4,12 +4,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::look::{Asked, Groups, Names, Schemas, Side, Topic};
+use super::look::{Acl, Asked, Groups, Names, Schemas, Side, Topic, VALIDATIONS};
 use crate::cli::own::mirrors::is_private;
 use crate::cli::own::mirrors::report::{LAGGING_MS, problem};
 use crate::cli::own::takeover::check::report::Level::{Difference, Obstacle, Unchecked};
 use crate::cli::own::takeover::check::report::{Findings, Level, some};
 use crate::cli::own::units;
+use crate::client::mirrors::link::{Filter, remote_kind};
 use crate::client::mirrors::state::{Described, Phase, State};
 use crate::config::master_key;
 use crate::types::Millis;
@@ -18,7 +19,24 @@ use crate::types::Millis;
 const SKEW_MAX_MS: Millis = 5_000;
 const DESCRIBE: &str = "vltava cluster-mirrors --describe shows each partition";
 const CONFIGURE: &str = "change the setting at the destination: vltava configs --alter";
+const SETTING: &str = "see the copier in vltava cluster-mirrors --describe; a setting in \
+    mirror.topic.properties.exclude is changed with vltava configs --alter";
+const UNNEEDED: &str = "nothing, unless clients use them too";
 const COPY: &str = "see the copier in vltava cluster-mirrors --describe, and mirror.groups.include";
+
+/// The differences that a person has accepted.
+pub(super) struct Accepted {
+    /// The topics that may be in object storage at the source.
+    pub(super) remote_topics: Filter,
+    /// The names of the users that only the source needs, such as the link's own.
+    pub(super) source_users: Names,
+}
+
+impl Accepted {
+    fn has_user(&self, name: &str) -> bool {
+        self.source_users.contains(name.strip_prefix("User:").unwrap_or(name))
+    }
+}
 
 /// A finding without its places: its level, its kind, its cause and the next step.
 type Rule = (Level, &'static str, String, &'static str);
@@ -60,7 +78,12 @@ impl Notes {
 }
 
 /// All that would go wrong. `mirrors` are the topics of the link.
-pub(super) fn judge(source: &Side, destination: &Side, mirrors: &[Described]) -> Findings {
+pub(super) fn judge(
+    source: &Side,
+    destination: &Side,
+    mirrors: &[Described],
+    accepted: &Accepted,
+) -> Findings {
     let mut notes = Notes::default();
     let running: Vec<_> = mirrors.iter().filter(|it| it.mirror.phase != Phase::Stopped).collect();
     let names: BTreeSet<_> = running.iter().map(|one| one.topic.as_str()).collect();
@@ -72,6 +95,7 @@ pub(super) fn judge(source: &Side, destination: &Side, mirrors: &[Described]) ->
             Some((theirs, ours)) if !theirs.settings.is_empty() && !ours.settings.is_empty() => {
                 replicas(&mut notes, name, theirs, ours);
                 settings(&mut notes, name, theirs, ours);
+                features(&mut notes, name, (theirs, ours), accepted);
             }
             _ => {
                 let cause = "a cluster does not show the topic or its settings";
@@ -82,7 +106,7 @@ pub(super) fn judge(source: &Side, destination: &Side, mirrors: &[Described]) ->
     if let Some((theirs, ours)) = notes.both("groups", &source.groups, &destination.groups) {
         groups(&mut notes, theirs, ours, &names);
     }
-    rights(&mut notes, source, destination);
+    rights(&mut notes, source, destination, accepted);
     registries(&mut notes, source, destination);
     clocks(&mut notes, source.clock_ms.zip(destination.clock_ms));
     let mut findings = Findings::default();
@@ -90,6 +114,15 @@ pub(super) fn judge(source: &Side, destination: &Side, mirrors: &[Described]) ->
         findings.add(level, kind, some(places), cause, next);
     }
     findings
+}
+
+/// Whether a cluster has not told something that could be an obstacle.
+pub(super) fn may_hide_obstacles(findings: &Findings, has_registries: bool) -> bool {
+    findings.of(Unchecked).any(|finding| match finding.kind {
+        "clocks" | "quotas" => false,
+        "schemas" => has_registries,
+        _ => true,
+    })
 }
 
 fn coverage(notes: &mut Notes, source: &Side, destination: &Side, mirrored: &BTreeSet<&str>) {
@@ -170,20 +203,19 @@ fn settings(notes: &mut Notes, name: &str, theirs: &Topic, ours: &Topic) {
     let limits = [
         ("retention", "retention.ms", "records are deleted earlier"),
         ("retention", "retention.bytes", "records are deleted earlier"),
+        ("compaction", "delete.retention.ms", "tombstones are deleted earlier"),
+        ("compaction", "min.compaction.lag.ms", "former values are deleted earlier"),
         ("message-size", "max.message.bytes", "large records would be refused"),
+        ("message-size", "max.decompressed.message.bytes", "large records would be refused"),
+        ("timestamps", "message.timestamp.after.max.ms", "early records would be refused"),
+        ("timestamps", "message.timestamp.before.max.ms", "late records would be refused"),
     ];
-    for (kind, key, harm) in limits {
+    let is_compacted = ours.settings.get("cleanup.policy").is_some_and(|it| it.contains("compact"));
+    for (kind, key, harm) in limits.into_iter().filter(|it| is_compacted || it.0 != "compaction") {
         if limit(ours, key).zip(limit(theirs, key)).is_some_and(|(here, there)| here < there) {
             let cause = format!("{key} is lower than at the source: {harm}");
-            notes.add((Obstacle, kind), name, cause, CONFIGURE);
+            notes.add((Obstacle, kind), name, cause, SETTING);
         }
-    }
-    let is_encrypted = |topic: &Topic| {
-        topic.settings.get("encryption.key").is_some_and(|key| master_key(key).is_some())
-    };
-    if is_encrypted(theirs) && !is_encrypted(ours) {
-        let cause = "only the source has an encryption.key: the records may be in clear here";
-        notes.add((Difference, "encryption"), name, cause, CONFIGURE);
     }
     for (level, key) in [(Obstacle, "cleanup.policy"), (Difference, "message.timestamp.type")] {
         let words = |topic: &Topic| -> Names {
@@ -193,8 +225,36 @@ fn settings(notes: &mut Notes, name: &str, theirs: &Topic, ours: &Topic) {
         let (here, there) = (words(ours), words(theirs));
         if here != there {
             let cause = format!("{key} is {}, at the source {}", some(here), some(there));
-            notes.add((level, "settings"), name, cause, CONFIGURE);
+            notes.add((level, "settings"), name, cause, SETTING);
         }
+    }
+}
+
+/// The settings that the copier leaves to each cluster.
+fn features(notes: &mut Notes, name: &str, (theirs, ours): (&Topic, &Topic), accepted: &Accepted) {
+    if let Some(kind) = remote_kind(|key| theirs.settings.get(key).map(String::as_str)) {
+        let cause = format!(
+            "{kind} at the source: all records are on the disks here, and there is no way back into the source's topic"
+        );
+        let (level, next) = match accepted.remote_topics.matches(name) {
+            true => (Difference, "watch the room on the disks"),
+            false => (Obstacle, "stop the mirror, or accept that in mirror.remote.topics.include"),
+        };
+        notes.add((level, "remote-storage"), name, cause, next);
+    }
+    let is_encrypted = |topic: &Topic| {
+        topic.settings.get("encryption.key").is_some_and(|key| master_key(key).is_some())
+    };
+    if is_encrypted(theirs) && !is_encrypted(ours) {
+        let cause = "only the source has an encryption.key: the records may be in clear here";
+        notes.add((Difference, "encryption"), name, cause, CONFIGURE);
+    }
+    let is_validated = |topic: &Topic| {
+        VALIDATIONS.iter().any(|key| topic.settings.get(*key).is_some_and(|it| it == "true"))
+    };
+    if is_validated(theirs) && !is_validated(ours) {
+        let cause = "only the source validates schema ids: any record would be accepted";
+        notes.add((Difference, "validation"), name, cause, CONFIGURE);
     }
 }
 
@@ -218,16 +278,33 @@ fn groups(notes: &mut Notes, theirs: &Groups, ours: &Groups, mirrored: &BTreeSet
     }
 }
 
-fn rights(notes: &mut Notes, source: &Side, destination: &Side) {
+fn missing_acl(notes: &mut Notes, acl: &Acl, accepted: &Accepted) {
+    let (level, cause, next) = if acl.is_of_nodes || accepted.has_user(&acl.principal) {
+        (Difference, "ACLs that only the source needs: of the link's user, or of nodes", UNNEEDED)
+    } else if acl.is_portable {
+        let next = "set mirror.acls.include, or add them: vltava acls --add; see --ignore-user";
+        (Obstacle, "ACLs that the destination lacks", next)
+    } else {
+        let next = "add them: vltava acls --add; see --ignore-user";
+        (Obstacle, "ACLs that the destination lacks, and that the copier never brings", next)
+    };
+    notes.add((level, "acls"), &acl.text, cause, next);
+}
+
+fn rights(notes: &mut Notes, source: &Side, destination: &Side, accepted: &Accepted) {
     match notes.both("acls", &source.acls, &destination.acls) {
         Some((Some(theirs), Some(ours))) => {
             for acl in theirs.difference(ours) {
-                let next = "set mirror.acls.include, or add them: vltava acls --add";
-                notes.add((Obstacle, "acls"), acl, "ACLs that the destination lacks", next);
+                missing_acl(notes, acl, accepted);
             }
             for acl in ours.difference(theirs) {
                 let next = "remove those that deny or allow too much: vltava acls --remove";
-                notes.add((Difference, "acls"), acl, "ACLs that only the destination has", next);
+                notes.add(
+                    (Difference, "acls"),
+                    &acl.text,
+                    "ACLs that only the destination has",
+                    next,
+                );
             }
         }
         Some((Some(_), None)) => {
@@ -252,6 +329,15 @@ fn rights(notes: &mut Notes, source: &Side, destination: &Side) {
     }
     if let Some((theirs, ours)) = notes.both("users", &source.users, &destination.users) {
         for user in theirs.difference(ours) {
+            if user.rsplit_once(" (").is_some_and(|(name, _)| accepted.has_user(name)) {
+                notes.add(
+                    (Difference, "users"),
+                    user,
+                    "users that only the source needs",
+                    UNNEEDED,
+                );
+                continue;
+            }
             let next = "add them with vltava configs --alter: no cluster tells its passwords";
             notes.add(
                 (Obstacle, "users"),

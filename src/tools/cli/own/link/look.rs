@@ -8,6 +8,7 @@ use serde_json::Value;
 use crate::cli::kafka::acls::describe_all;
 use crate::cli::kafka::groups::every_group;
 use crate::cli::kafka::metadata_quorum;
+use crate::client::mirrors::link::REMOTE_SWITCHES;
 use crate::client::offsets::committed;
 use crate::client::{ClientError, Cluster};
 use crate::clock::Clock;
@@ -20,14 +21,26 @@ use crate::wire::messages::describe_configs::{DescribeConfigsRequest, DescribeCo
 use crate::wire::messages::describe_user_scram_credentials::DescribeUserScramCredentialsRequest;
 
 /// The settings of topics that are compared.
-const SETTINGS: [&str; 7] = [
+const SETTINGS: [&str; 12] = [
     "cleanup.policy",
+    "delete.retention.ms",
     "encryption.key",
+    "max.decompressed.message.bytes",
     "max.message.bytes",
+    "message.timestamp.after.max.ms",
+    "message.timestamp.before.max.ms",
     "message.timestamp.type",
+    "min.compaction.lag.ms",
     "min.insync.replicas",
     "retention.bytes",
     "retention.ms",
+];
+/// The settings with which a topic refuses records without a registered schema.
+pub(super) const VALIDATIONS: [&str; 4] = [
+    "confluent.key.schema.validation",
+    "confluent.value.schema.validation",
+    "redpanda.key.schema.id.validation",
+    "redpanda.value.schema.id.validation",
 ];
 /// The number of topics in DescribeConfigs.
 const TOPIC: i8 = 2;
@@ -54,13 +67,25 @@ pub(super) struct Topic {
     pub(super) settings: BTreeMap<String, String>,
 }
 
+/// An ACL.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Acl {
+    /// All of it, in words.
+    pub(super) text: String,
+    pub(super) principal: String,
+    /// Whether it is of a kind that the copier brings over: of a topic, a group or a transactional id.
+    pub(super) is_portable: bool,
+    /// Whether its operation is ClusterAction, which only the nodes of its cluster need.
+    pub(super) is_of_nodes: bool,
+}
+
 /// One of the two clusters.
 #[derive(Clone, Debug)]
 pub(super) struct Side {
     pub(super) topics: BTreeMap<String, Topic>,
     pub(super) groups: Asked<Groups>,
     /// None without an authorizer.
-    pub(super) acls: Asked<Option<Names>>,
+    pub(super) acls: Asked<Option<BTreeSet<Acl>>>,
     pub(super) quotas: Asked<Names>,
     pub(super) users: Asked<Names>,
     /// None if no registry was named.
@@ -95,10 +120,11 @@ async fn topics(cluster: &mut Cluster) -> Result<BTreeMap<String, Topic>, Client
         };
         topics.insert(topic.name.unwrap_or_default(), seen);
     }
+    let keys = [&SETTINGS[..], &VALIDATIONS, &REMOTE_SWITCHES.map(|(key, _)| key)].concat();
     let resources = topics.keys().map(|name| DescribeConfigsResource {
         resource_type: TOPIC,
         resource_name: name.clone(),
-        configuration_keys: Some(SETTINGS.map(str::to_owned).into()),
+        configuration_keys: Some(keys.iter().copied().map(str::to_owned).collect()),
         ..Default::default()
     });
     let request = DescribeConfigsRequest { resources: resources.collect(), ..Default::default() };
@@ -123,14 +149,17 @@ async fn groups(cluster: &mut Cluster) -> Result<Groups, ClientError> {
     Ok(groups)
 }
 
-async fn acls(cluster: &mut Cluster) -> Result<Option<Names>, ClientError> {
+async fn acls(cluster: &mut Cluster) -> Result<Option<BTreeSet<Acl>>, ClientError> {
     let answer = cluster.ask(&describe_all()).await?;
     if answer.error_code == ErrorCode::SecurityDisabled.code() {
         return Ok(None);
     }
     ClientError::check(answer.error_code, answer.error_message)?;
-    let mut names = Names::new();
+    let mut acls = BTreeSet::new();
+    let portable = [ResourceType::Topic, ResourceType::Group, ResourceType::TransactionalId];
     for resource in &answer.resources {
+        let is_portable = ResourceType::from_code(resource.resource_type)
+            .is_some_and(|it| portable.contains(&it));
         let kind = ResourceType::from_code(resource.resource_type).map(ResourceType::spelled);
         let pattern = PatternType::from_code(resource.pattern_type).map(PatternType::spelled);
         let (kind, pattern) = (kind.unwrap_or_default(), pattern.unwrap_or_default());
@@ -140,11 +169,12 @@ async fn acls(cluster: &mut Cluster) -> Result<Option<Names>, ClientError> {
             let operation = Operation::from_code(acl.operation).map(Operation::spelled);
             let (allows, operation) = (allows.unwrap_or_default(), operation.unwrap_or_default());
             let (user, host, name) = (&acl.principal, &acl.host, &resource.resource_name);
-            names
-                .insert(format!("{allows} {user} at {host} {operation} {kind} {name} ({pattern})"));
+            let text = format!("{allows} {user} at {host} {operation} {kind} {name} ({pattern})");
+            let is_of_nodes = Operation::from_code(acl.operation) == Some(Operation::ClusterAction);
+            acls.insert(Acl { text, principal: user.clone(), is_portable, is_of_nodes });
         }
     }
-    Ok(Some(names))
+    Ok(Some(acls))
 }
 
 async fn quotas(cluster: &mut Cluster) -> Result<Names, ClientError> {

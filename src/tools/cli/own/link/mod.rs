@@ -15,6 +15,7 @@ use crate::cli::argparse::{Parsed, Program};
 use crate::cli::clients::registry;
 use crate::client::mirrors::link::BOOTSTRAP;
 use crate::client::{self, Cluster};
+use judge::Accepted;
 use look::{Asked, Schemas};
 
 const TOOL: Program =
@@ -42,10 +43,15 @@ async fn check(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     destination.schemas = schemas_of(parsed, "registry", "command-config").await?;
     let mut topics = client::mirrors::describe(cluster, None).await?;
     topics.retain(|one| one.mirror.link == link.name);
+    let own_user = client::mirrors::source_user(cluster, &link.name).await?;
+    let ignored = parsed.values("ignore-user");
+    let ignored = ignored.iter().map(|name| name.strip_prefix("User:").unwrap_or(name).to_owned());
+    let source_users = ignored.chain(own_user).collect();
+    let accepted = Accepted { remote_topics: link.filter("remote.topics"), source_users };
     let from = link.get(BOOTSTRAP).unwrap_or_default();
     let report = Report {
         subject: format!("a fail-over of cluster mirror {}, from {from}", link.name),
-        findings: judge::judge(&source, &destination, &topics),
+        findings: judge::judge(&source, &destination, &topics, &accepted),
         estimate: None,
     };
     match parsed.has("json") {
@@ -53,6 +59,13 @@ async fn check(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
         false => say(&report.text()),
     }
     let obstacles = report.findings.of(Level::Obstacle).count();
+    let is_blind = judge::may_hide_obstacles(&report.findings, parsed.has("registry"));
+    if obstacles == 0 && is_blind && !parsed.has("allow-unchecked") {
+        return Err(Failure::new(
+            "the parts that were not checked may have obstacles: ask as users who may describe both clusters \
+             (--source-config, --command-config), or add --allow-unchecked",
+        ));
+    }
     Ok(if obstacles == 0 { 0 } else { FAILED })
 }
 

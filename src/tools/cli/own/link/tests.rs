@@ -2,10 +2,11 @@
 
 use serde_json::json;
 
-use super::judge::judge;
-use super::look::{self, Groups, Names, Side, Topic};
+use super::judge::{Accepted, judge, may_hide_obstacles};
+use super::look::{self, Acl, Groups, Names, Side, Topic};
 use crate::cli::own::mirrors::tests::level;
 use crate::cli::own::takeover::check::report::Level::{self, Difference, Obstacle, Unchecked};
+use crate::client::mirrors::link::{Link, REMOTE_TOPICS};
 use crate::client::mirrors::state::{Described, Phase};
 use crate::types::TopicPartition;
 
@@ -31,7 +32,7 @@ fn side() -> Side {
         topics: [("t".to_owned(), Topic { partitions: 1, replicas: 3, in_sync: 3, settings })]
             .into(),
         groups: Ok(offsets(5)),
-        acls: Ok(Some(one())),
+        acls: Ok(Some([Acl::default()].into())),
         quotas: Ok(one()),
         users: Ok(one()),
         schemas: None,
@@ -49,8 +50,15 @@ fn set(side: &mut Side, key: &str, value: &str) {
     topic(side).settings.insert(key.to_owned(), value.to_owned());
 }
 
+/// The link's user is `link`, and the topics `remote` may be in object storage.
+fn accepted(remote: &str) -> Accepted {
+    let settings = [(REMOTE_TOPICS.to_owned(), remote.to_owned())].into();
+    let remote_topics = Link { settings, ..Link::default() }.filter("remote.topics");
+    Accepted { remote_topics, source_users: ["link".to_owned()].into() }
+}
+
 fn found(source: &Side, destination: &Side, mirror: Described) -> Vec<(Level, &'static str)> {
-    let findings = judge(source, destination, &[mirror]);
+    let findings = judge(source, destination, &[mirror], &accepted(""));
     let all = [Obstacle, Difference, Unchecked].into_iter().flat_map(|level| findings.of(level));
     all.map(|finding| (finding.level, finding.kind)).collect()
 }
@@ -82,7 +90,7 @@ fn each_fault_of_the_destination_is_found() {
     assert_eq!(planted(|it| topic(it).partitions = 0), [(Obstacle, "partitions")]);
     assert_eq!(planted(|it| it.groups = Ok(Groups::new())), [(Obstacle, "groups")]);
     assert_eq!(planted(|it| it.groups = Ok(offsets(2))), [(Difference, "groups")]);
-    assert_eq!(planted(|it| it.acls = Ok(Some(Names::new()))), [(Obstacle, "acls")]);
+    assert_eq!(planted(|it| it.acls = Ok(Some([].into()))), [(Obstacle, "acls")]);
     assert_eq!(planted(|it| it.acls = Ok(None)), [(Obstacle, "acls")]);
     assert_eq!(planted(|it| it.acls = Err("denied".to_owned())), [(Unchecked, "acls")]);
     assert_eq!(planted(|it| it.quotas = Ok(Names::new())), [(Difference, "quotas")]);
@@ -113,4 +121,37 @@ fn a_topic_that_is_encrypted_only_at_the_source_is_found() {
     assert_eq!(found(&source, &destination, level()), [(Difference, "encryption")]);
     set(&mut destination, "encryption.key", "west");
     assert!(found(&source, &destination, level()).is_empty());
+}
+
+#[test]
+fn a_source_in_object_storage_is_an_obstacle_until_it_is_accepted() {
+    for key in ["remote.storage.enable", "diskless.enable"] {
+        let mut source = side();
+        set(&mut source, key, "true");
+        assert_eq!(found(&source, &side(), level()), [(Obstacle, "remote-storage")]);
+        assert_eq!(judge(&source, &side(), &[level()], &accepted("t")).of(Obstacle).count(), 0);
+    }
+}
+
+#[test]
+fn the_user_of_the_link_is_no_obstacle() {
+    let with = |user: &str| {
+        let acl = Acl { principal: format!("User:{user}"), ..Acl::default() };
+        let users = ["one".to_owned(), format!("{user} (SCRAM-SHA-512)")].into();
+        Side { acls: Ok(Some([Acl::default(), acl].into())), users: Ok(users), ..side() }
+    };
+    let (own, other) = (found(&with("link"), &side(), level()), with("shop"));
+    assert_eq!(own, [(Difference, "acls"), (Difference, "users")]);
+    assert_eq!(found(&other, &side(), level()), [(Obstacle, "acls"), (Obstacle, "users")]);
+    let findings = judge(&other, &side(), &[level()], &accepted(""));
+    assert!(findings.of(Obstacle).all(|it| !it.next.contains("mirror.acls.include")));
+}
+
+#[test]
+fn a_refused_question_is_no_success() {
+    let is_blind = |source: Side| {
+        may_hide_obstacles(&judge(&source, &side(), &[level()], &accepted("")), false)
+    };
+    assert!(is_blind(Side { acls: Err("denied".to_owned()), ..side() }));
+    assert!(!is_blind(Side { clock_ms: None, ..side() }));
 }

@@ -21,7 +21,7 @@ use crate::cli::tool::{self, IncludeList, Properties};
 use crate::client::Cluster;
 use crate::client::mirrors::link::{BOOTSTRAP, Link};
 use crate::client::mirrors::state::{Described, Phase};
-use crate::client::mirrors::{self, Action};
+use crate::client::mirrors::{self, Action, many};
 
 const TOOL: Program = Program {
     name: "vltava cluster-mirrors",
@@ -48,6 +48,8 @@ const OWNERS: [(&str, &[&str]); 11] = [
 ];
 /// The time until all brokers know a change.
 const SPREAD_MAX: Duration = Duration::from_secs(3);
+/// A little more than a broker tries to reach a source.
+const FIRST_ROUND_MAX: Duration = Duration::from_secs(4);
 const PAUSE: Duration = Duration::from_millis(100);
 /// The time after which `cluster status` goes without the copiers. Its own limit is longer, and drops all lines.
 const TROUBLES_MAX: Duration = Duration::from_secs(2);
@@ -109,6 +111,7 @@ async fn act(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
         "create" => {
             let settings = properties(parsed, "mirror-config")?.into_iter().collect();
             mirrors::create(cluster, &Link { name: name.to_owned(), settings }).await?;
+            warn_of_first_round(cluster, name).await;
             "created"
         }
         "alter" => {
@@ -122,6 +125,21 @@ async fn act(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
     };
     print(parsed, &json!({done: name}), &format!("{done} cluster mirror {name}\n"));
     Ok(0)
+}
+
+/// Waits a moment for the first round of a new link's copier, which shows a wrong address or password.
+async fn warn_of_first_round(cluster: &mut Cluster, name: &str) {
+    let began = Instant::now();
+    while began.elapsed() < FIRST_ROUND_MAX {
+        tokio::time::sleep(PAUSE).await;
+        let parts = copier(cluster, name).await.unwrap_or_default().parts;
+        if let Some(outcome) = parts.into_values().next() {
+            if let Some(why) = outcome.problem {
+                complain(&format!("warning: the cluster mirror does not work yet: {why}\n"));
+            }
+            return;
+        }
+    }
 }
 
 fn print(parsed: &Parsed, json: &Value, text: &str) {
@@ -251,14 +269,21 @@ async fn show(parsed: &Parsed, cluster: &mut Cluster) -> Result<i32, Failure> {
 
 /// Asks for a change of each topic, also behind one that refuses. Returns those that have accepted it.
 async fn change_each(cluster: &mut Cluster, topics: &[Described], action: Action) -> Vec<String> {
-    let mut changed = Vec::new();
-    for Described { topic, .. } in topics {
-        match mirrors::change(cluster, topic, action).await {
-            Ok(()) => changed.push(topic.clone()),
-            Err(error) => complain(&format!("{topic}: {error}\n")),
+    let names: Vec<_> = topics.iter().map(|one| one.topic.clone()).collect();
+    let results = many::change(cluster, &names, action).await;
+    accepted(names, &results)
+}
+
+/// Those of `topics` whose results are good. It complains of the others.
+fn accepted(mut topics: Vec<String>, results: &many::Results) -> Vec<String> {
+    topics.retain(|topic| match results.get(topic) {
+        Some(Err(error)) => {
+            complain(&format!("{topic}: {error}\n"));
+            false
         }
-    }
-    changed
+        result => result.is_some(),
+    });
+    topics
 }
 
 /// The topics that the command line names, and that are not stopped. There is at least one.

@@ -6,12 +6,12 @@ use std::time::Instant;
 use serde_json::json;
 
 use super::loss::{self, Cut};
-use super::{Choice, PAUSE, SPREAD_MAX, complain, is_private, print};
+use super::{Choice, PAUSE, SPREAD_MAX, accepted, is_private, print};
 use crate::cli::argparse::Parsed;
 use crate::cli::own::command::{self, FAILED, Failure};
 use crate::client::mirrors::link::Link;
 use crate::client::mirrors::state::{Described, Phase};
-use crate::client::mirrors::{self, Start};
+use crate::client::mirrors::{self, Start, many};
 use crate::client::{ClientError, Cluster};
 use crate::error::ErrorCode;
 
@@ -25,25 +25,23 @@ pub(super) async fn start(
     let options = Start { truncate: parsed.has("truncate"), replication_factor: factor };
     let wanted = wanted(parsed, &super::link(cluster, name).await?).await?;
     let known = mirrors::stored(cluster, None).await?;
+    let known: BTreeSet<_> = running(&known, name).map(|one| &one.topic).collect();
     let (skipped, topics): (Vec<_>, Vec<_>) =
-        wanted.into_iter().partition(|topic| running(&known, name, topic).is_some());
+        wanted.into_iter().partition(|topic| known.contains(topic));
+    let existing = cluster.metadata(Some(&topics), false).await?.topics.into_iter();
+    let is_missing = |code: i16| code == ErrorCode::UnknownTopicOrPartition.code();
+    let missing: BTreeSet<_> =
+        existing.filter(|it| is_missing(it.error_code)).filter_map(|it| it.name).collect();
     let mut cuts = Vec::new();
-    for topic in &topics {
+    for topic in topics.iter().filter(|topic| !missing.contains(*topic)) {
         let lost = once_known(cluster, async |it| mirrors::preview(it, name, topic).await).await;
         let lost = lost.map_err(|error| Failure::new(format!("{topic}: {error}")))?;
         cuts.extend(Cut::all(topic, lost));
     }
     let (is_allowed, mut started) = (cuts.is_empty() || options.truncate, Vec::new());
     if is_allowed {
-        for topic in &topics {
-            match once_known(cluster, async |it| mirrors::start(it, name, topic, options).await)
-                .await
-            {
-                Ok(()) => started.push(topic.clone()),
-                Err(error) => complain(&format!("{topic}: {error}\n")),
-            }
-        }
-        cuts.retain(|cut| started.contains(&cut.topic));
+        started = accepted(topics.clone(), &start_all(cluster, name, &topics, options).await);
+        cuts.retain(|cut| started.binary_search(&cut.topic).is_ok());
         await_leaders(cluster, name, &started).await;
     }
     let mut text = loss::cuts(&cuts, is_allowed);
@@ -56,10 +54,29 @@ pub(super) async fn start(
     Ok(if started.len() == topics.len() { 0 } else { FAILED })
 }
 
-/// The topic, if it is a mirror of `link` now.
-fn running<'a>(all: &'a [Described], link: &str, topic: &str) -> Option<&'a Described> {
-    let found = all.iter().find(|one| one.topic == topic);
-    found.filter(|one| one.mirror.link == link && one.mirror.phase != Phase::Stopped)
+/// The topics that `link` mirrors now.
+fn running<'a>(all: &'a [Described], link: &str) -> impl Iterator<Item = &'a Described> {
+    all.iter().filter(move |one| one.mirror.link == link && one.mirror.phase != Phase::Stopped)
+}
+
+/// Starts the topics, and tries again while the broker may not have heard of a new link yet.
+async fn start_all(
+    cluster: &mut Cluster,
+    link: &str,
+    topics: &[String],
+    options: Start,
+) -> many::Results {
+    let (began, mut results) = (Instant::now(), many::start(cluster, link, topics, options).await);
+    loop {
+        let is_early = |error: &ClientError| error.code() == Some(ErrorCode::ResourceNotFound);
+        let early = results.iter().filter(|(_, result)| result.as_ref().is_err_and(is_early));
+        let early: Vec<_> = early.map(|(topic, _)| topic.clone()).collect();
+        if early.is_empty() || began.elapsed() >= SPREAD_MAX {
+            return results;
+        }
+        tokio::time::sleep(PAUSE).await;
+        results.extend(many::start(cluster, link, &early, options).await);
+    }
 }
 
 /// The names in a list that has no pattern. A dot counts as itself.
@@ -70,6 +87,7 @@ pub(super) fn plain_names(list: &str) -> Option<BTreeSet<String>> {
     list.split(',').map(str::trim).map(|name| is_plain(name).then(|| name.to_owned())).collect()
 }
 
+/// The topics to start, in the order of their names.
 async fn wanted(parsed: &Parsed, link: &Link) -> Result<Vec<String>, Failure> {
     let (choice, mut wanted) = (Choice::of(parsed)?, Vec::new());
     let names = match plain_names(&parsed.values("topics").join(",")) {
@@ -115,8 +133,9 @@ async fn await_leaders(cluster: &mut Cluster, link: &str, topics: &[String]) {
     let began = Instant::now();
     while began.elapsed() < SPREAD_MAX {
         let all = mirrors::describe(cluster, None).await.unwrap_or_default();
-        let is_led = |one: &Described| one.partitions.iter().all(|it| it.leader.is_some());
-        if topics.iter().all(|topic| running(&all, link, topic).is_some_and(is_led)) {
+        let is_led = |one: &&Described| one.partitions.iter().all(|it| it.leader.is_some());
+        let led: BTreeSet<_> = running(&all, link).filter(is_led).map(|one| &one.topic).collect();
+        if topics.iter().all(|topic| led.contains(topic)) {
             return;
         }
         tokio::time::sleep(PAUSE).await;

@@ -1,0 +1,136 @@
+//! Finds the leader epochs of a source whose Metadata is older than version 9 (Kafka 2.1 to 2.3).
+//!
+//! Those releases name too low an epoch during a reassignment, and Kafka's clients then name none. A mirror needs it to
+//! notice each new leader, so it asks the leader: that refuses every epoch below its own as fenced.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::client::{ClientError, Cluster, Connection};
+use crate::error::ErrorCode;
+use crate::types::{LeaderEpoch, NodeId, PartitionId};
+use crate::wire::messages::metadata::{MetadataRequest, MetadataResponse};
+use crate::wire::messages::offset_for_leader_epoch::{
+    OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
+
+/// The first version of Metadata whose epochs can be trusted.
+const RELIABLE: i16 = 9;
+/// The most epochs that are tried. A reassignment adds only a few.
+const STEPS_MAX: usize = 32;
+
+/// Leader epochs, by topic and partition.
+type Epochs = BTreeMap<String, BTreeMap<PartitionId, LeaderEpoch>>;
+
+/// Raises the epochs in `metadata` to those of the leaders. A leader that does not answer keeps the named ones.
+pub(super) async fn correct(source: &mut Cluster, metadata: &mut MetadataResponse) {
+    let version = source.any().await.and_then(|it| it.version_of::<MetadataRequest>());
+    if !version.is_ok_and(|version| version < RELIABLE) {
+        return;
+    }
+    let mut leaders = BTreeMap::<NodeId, Epochs>::new();
+    for topic in &metadata.topics {
+        for one in topic.partitions.iter().filter(|it| it.leader_id >= 0 && it.leader_epoch >= 0) {
+            let name = topic.name.clone().unwrap_or_default();
+            let epochs = leaders.entry(one.leader_id).or_default().entry(name).or_default();
+            epochs.insert(one.partition_index, one.leader_epoch);
+        }
+    }
+    for (id, epochs) in &mut leaders {
+        let asking = async { raise(&*source.node(*id).await?, epochs).await };
+        if let Err(error) = asking.await {
+            tracing::debug!(leader = id, %error, "a leader of the source does not tell its epochs");
+        }
+    }
+    for topic in &mut metadata.topics {
+        let name = topic.name.as_deref().unwrap_or_default();
+        for one in &mut topic.partitions {
+            let found = || leaders.get(&one.leader_id)?.get(name)?.get(&one.partition_index);
+            one.leader_epoch = found().copied().unwrap_or(one.leader_epoch);
+        }
+    }
+}
+
+async fn raise(leader: &Connection, epochs: &mut Epochs) -> Result<(), ClientError> {
+    let mut doubtful: BTreeSet<String> = epochs.keys().cloned().collect();
+    for _ in 0..STEPS_MAX {
+        let partition = |(&partition, &epoch): (&PartitionId, &LeaderEpoch)| {
+            let (current_leader_epoch, leader_epoch) = (epoch, epoch);
+            let none = OffsetForLeaderPartition::default();
+            OffsetForLeaderPartition { partition, current_leader_epoch, leader_epoch, ..none }
+        };
+        let topics = std::mem::take(&mut doubtful).into_iter().map(|topic| {
+            let partitions = epochs.get(&topic).into_iter().flatten().map(partition).collect();
+            OffsetForLeaderTopic { topic, partitions, ..Default::default() }
+        });
+        let topics: Vec<_> = topics.collect();
+        if topics.is_empty() {
+            break;
+        }
+        let request = OffsetForLeaderEpochRequest { replica_id: -1, topics, ..Default::default() };
+        for topic in leader.ask(&request).await?.topics {
+            let Some(known) = epochs.get_mut(&topic.topic) else { continue };
+            let fenced = ErrorCode::FencedLeaderEpoch.code();
+            for one in topic.partitions.iter().filter(|one| one.error_code == fenced) {
+                known.entry(one.partition).and_modify(|epoch| *epoch = epoch.saturating_add(1));
+                doubtful.insert(topic.topic.clone());
+            }
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Arc, OnceLock};
+    use std::time::Duration;
+
+    use super::*;
+    use crate::client::{Settings, testing};
+    use crate::wire::api_key::ApiKey;
+    use crate::wire::messages::metadata::{
+        MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
+    };
+    use crate::wire::messages::offset_for_leader_epoch::{
+        EpochEndOffset, OffsetForLeaderEpochResponse, OffsetForLeaderTopicResult,
+    };
+
+    /// Broker 0 leads `t-0` in epoch 3.
+    fn named(port: i32) -> MetadataResponse {
+        let (host, name) = ("127.0.0.1".to_owned(), Some("t".to_owned()));
+        let partitions = vec![MetadataResponsePartition { leader_epoch: 3, ..Default::default() }];
+        MetadataResponse {
+            brokers: vec![MetadataResponseBroker { host, port, ..Default::default() }],
+            topics: vec![MetadataResponseTopic { name, partitions, ..Default::default() }],
+            ..Default::default()
+        }
+    }
+
+    /// The answer of a leader in epoch 5.
+    fn answer(request: &OffsetForLeaderEpochRequest) -> OffsetForLeaderEpochResponse {
+        let is_old = request.topics[0].partitions[0].current_leader_epoch < 5;
+        let error_code = if is_old { ErrorCode::FencedLeaderEpoch.code() } else { 0 };
+        let (topic, partitions) =
+            ("t".to_owned(), vec![EpochEndOffset { error_code, ..Default::default() }]);
+        let topics = vec![OffsetForLeaderTopicResult { topic, partitions, ..Default::default() }];
+        OffsetForLeaderEpochResponse { topics, ..Default::default() }
+    }
+
+    #[tokio::test]
+    async fn the_leader_corrects_the_epochs_of_old_metadata() {
+        for (version, epoch) in [(8, 5), (9, 3)] {
+            let versions = [(ApiKey::Metadata, version), (ApiKey::OffsetForLeaderEpoch, 3)];
+            let port = Arc::new(OnceLock::new());
+            let own = Arc::clone(&port);
+            let serving = testing::serve(&versions, move |asked| match asked.key {
+                ApiKey::Metadata => asked.answer::<MetadataRequest>(&named(*own.get().unwrap())),
+                _ => asked.answer::<OffsetForLeaderEpochRequest>(&answer(&asked.read())),
+            });
+            let address = serving.await;
+            port.set(address.rsplit_once(':').unwrap().1.parse().unwrap()).unwrap();
+            let mut source = Cluster::new(&address, Settings::default(), Duration::from_secs(20));
+            let mut metadata = source.metadata(None, false).await.unwrap();
+            correct(&mut source, &mut metadata).await;
+            assert_eq!(metadata.topics[0].partitions[0].leader_epoch, epoch);
+        }
+    }
+}

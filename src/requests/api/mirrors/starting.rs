@@ -1,0 +1,117 @@
+//! Plans the start of many topics over one connection to the source: their settings, and the reasons to refuse them.
+
+use std::collections::BTreeMap;
+
+use super::source::{Opened, Plan, refused, unanswered};
+use super::topic_settings::{self, Extent, Rules, Theirs};
+use crate::api::context::Context;
+use crate::client::mirrors::link::{Link, REMOTE_TOPICS, remote_kind};
+use crate::client::{self, ClientError, Cluster};
+use crate::config::master_key;
+use crate::error::ApiError;
+use crate::metadata::Image;
+use crate::metadata::configs::ResourceType;
+use crate::metadata::own_settings::ENCRYPTION_KEY;
+use crate::wire::messages::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
+
+/// The facts that only a source of Vltava tells, and only to a user who may describe its cluster's settings.
+#[derive(Default)]
+struct Inside {
+    /// The generations of the topics that it has mirrored. Without them a later way back may copy more than the
+    /// difference.
+    generations: BTreeMap<String, i64>,
+    /// Its key for all topics.
+    encryption_key: String,
+}
+
+/// The plan of each of `names`, in their order.
+pub(super) async fn plan_all(
+    context: &Context,
+    image: &Image,
+    link: &str,
+    names: &[String],
+) -> Result<Vec<Result<Plan, ApiError>>, ApiError> {
+    let mut opened = Opened::new(context, image, link, names).await?;
+    let mut answer = topic_settings::ask(&mut opened.source, names).await.map_err(unanswered)?;
+    let inside = inside(&mut opened.source, names).await.unwrap_or_default();
+    let (config, mut plans) = (context.config.load_full(), Vec::new());
+    let rules = Rules::new(&config, &opened.link);
+    for name in names {
+        let planned = opened.plan(context, image, name).await;
+        plans.push(planned.and_then(|mut plan| {
+            let silent = || Err(ClientError::Protocol("It tells no settings.".to_owned()));
+            let theirs = answer.topics.remove(name).unwrap_or_else(silent).map_err(unanswered)?;
+            check_storage(name, &theirs, &opened.link)?;
+            if image.topics.id(name).is_some() {
+                // Its records may be the last copy until they are compared with the source's.
+                let ours = image.configs.topic(name).map(|ours| &**ours);
+                plan.settings = rules.changes(&theirs, ours, Extent::NoLoss);
+                return Ok(plan);
+            }
+            let key = theirs.get(ENCRYPTION_KEY).map_or(&inside.encryption_key, |it| &it.value);
+            check_encryption(name, key, config.log_encryption_key())?;
+            plan.settings = rules.first(&theirs);
+            plan.mirror.generation =
+                inside.generations.get(name).map_or(0, |it| it.saturating_add(1));
+            Ok(plan)
+        }));
+    }
+    Ok(plans)
+}
+
+async fn inside(source: &mut Cluster, names: &[String]) -> Result<Inside, ClientError> {
+    let only = names.first().filter(|_| names.len() == 1).map(String::as_str);
+    let mirrored = client::mirrors::stored(source, only).await?.into_iter();
+    let generations = mirrored.map(|one| (one.topic, one.mirror.generation)).collect();
+    let encryption_key = encryption_key(source).await.unwrap_or_default();
+    Ok(Inside { generations, encryption_key })
+}
+
+/// The description of a topic has `encryption.key` only if that is set on the topic.
+async fn encryption_key(source: &mut Cluster) -> Option<String> {
+    let id = source.nodes().next()?.id;
+    let resource = DescribeConfigsResource {
+        resource_type: ResourceType::BROKER.0,
+        resource_name: id.to_string(),
+        configuration_keys: Some(vec!["log.encryption.key".to_owned()]),
+        ..Default::default()
+    };
+    let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
+    let mut answer = source.node(id).await.ok()?.ask(&request).await.ok()?;
+    answer.results.pop()?.configs.pop()?.value
+}
+
+/// Refuses a topic whose records are in object storage at the source, unless the link allows it.
+fn check_storage(name: &str, theirs: &Theirs, link: &Link) -> Result<(), ApiError> {
+    match remote_kind(|key| theirs.get(key).map(|it| it.value.as_str())) {
+        Some(kind) if !link.filter("remote.topics").matches(name) => Err(refused(format!(
+            "Topic '{name}' is {kind} at the source. Its mirror keeps all records on the disks here, and the source's \
+             topic cannot be mirrored into on the way back. To accept that, name it in {REMOTE_TOPICS} of the cluster \
+             mirror."
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// Refuses a new topic whose records would be in clear here. `own_key` is this cluster's key for all topics.
+fn check_encryption(name: &str, their_key: &str, own_key: &str) -> Result<(), ApiError> {
+    if master_key(their_key).is_some() && master_key(own_key).is_none() {
+        return Err(refused(format!(
+            "Topic '{name}' is encrypted at the source. Create it here with an {ENCRYPTION_KEY}, or with \
+             {ENCRYPTION_KEY}=none, and start it then."
+        )));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_encrypted_topic_is_not_created_in_clear() {
+        let is_created = |theirs, own_key| check_encryption("t", theirs, own_key).is_ok();
+        assert!(!is_created("k", "") && !is_created("k", "none"));
+        assert!(is_created("k", "all") && is_created("none", ""));
+    }
+}

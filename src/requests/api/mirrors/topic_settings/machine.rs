@@ -1,0 +1,260 @@
+//! Decides which settings of a mirrored topic change. Pure.
+//!
+//! The values in force count, whatever their origin: Kafka calls a `retention.ms` that comes from
+//! `log.retention.hours` a default. The settings that let records go are always set on the topic, so that no default
+//! of this cluster, or of one of its brokers, applies to it.
+
+use std::collections::BTreeMap;
+
+use crate::client::mirrors::link::{Filter, Link};
+use crate::config::describe::{ConfigSource, describe_topic};
+use crate::config::{Config, validate_topic_values};
+use crate::metadata::configs::ConfigMap;
+
+/// The settings that decide which records stay.
+pub(super) const RETAINING: [&str; 6] = [
+    "cleanup.policy",
+    "delete.retention.ms",
+    "max.compaction.lag.ms",
+    "min.compaction.lag.ms",
+    "retention.bytes",
+    "retention.ms",
+];
+/// The other settings that describe a topic's records. The rest belongs to a cluster: to its replicas, disks and keys.
+pub(super) const PORTABLE: [&str; 15] = [
+    "compression.gzip.level",
+    "compression.lz4.level",
+    "compression.type",
+    "compression.zstd.level",
+    "index.interval.bytes",
+    "max.decompressed.message.bytes",
+    "max.message.bytes",
+    TIMESTAMP_LIMITS[0],
+    TIMESTAMP_LIMITS[1],
+    "message.timestamp.type",
+    "min.cleanable.dirty.ratio",
+    "segment.bytes",
+    "segment.index.bytes",
+    "segment.jitter.ms",
+    "segment.ms",
+];
+const TIMESTAMP_LIMITS: [&str; 2] =
+    ["message.timestamp.after.max.ms", "message.timestamp.before.max.ms"];
+/// The one limit for both directions that Kafka had before 4.0.
+pub(super) const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
+
+/// A setting of a topic at the source.
+#[derive(Clone, Debug)]
+pub(in crate::api::mirrors) struct Setting {
+    /// The value in force.
+    pub(in crate::api::mirrors) value: String,
+    /// Its `config_source` in DescribeConfigs.
+    pub(super) origin: i8,
+}
+
+impl Setting {
+    /// Whether it is set on the topic, and so the same on all brokers.
+    pub(super) const fn is_own(&self) -> bool {
+        self.origin == ConfigSource::DynamicTopic.code()
+    }
+}
+
+/// The settings of a topic at the source.
+pub(in crate::api::mirrors) type Theirs = BTreeMap<String, Setting>;
+/// The settings to set, or without a value to delete.
+pub(in crate::api::mirrors) type Changes = Vec<(String, Option<String>)>;
+
+/// How far a topic follows its source.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::api::mirrors) enum Extent {
+    /// In all settings.
+    All,
+    /// In all, but never so that it keeps less than now.
+    NoLoss,
+    /// Only where the source keeps more.
+    KeepMore,
+}
+
+/// The value of one of [`RETAINING`] that keeps all that either of the two keeps.
+pub(super) fn widest(key: &str, one: &str, other: &str) -> String {
+    if key == "cleanup.policy" {
+        let is_shared = |word: &&str| other.split(',').any(|it| it.trim() == *word);
+        return one.split(',').map(str::trim).filter(is_shared).collect::<Vec<_>>().join(",");
+    }
+    // A negative number means no limit.
+    let limit = |text: &str| text.trim().parse::<u64>().unwrap_or(u64::MAX);
+    if limit(other) > limit(one) { other } else { one }.to_owned()
+}
+
+/// Gives the settings of older releases of Kafka the form that they have here.
+pub(super) fn modernize(theirs: &mut Theirs) {
+    if let Some(both) = theirs.remove(TIMESTAMP_DIFFERENCE) {
+        for key in TIMESTAMP_LIMITS {
+            if theirs.get(key).is_none_or(|it| it.value == i64::MAX.to_string()) {
+                theirs.insert(key.to_owned(), both.clone());
+            }
+        }
+    }
+    if let Some(retention) = theirs.get_mut("retention.ms").filter(|it| it.value.starts_with('-')) {
+        "-1".clone_into(&mut retention.value);
+    }
+}
+
+/// The reason why this cluster cannot take a value.
+fn refusal(key: &str, value: &str) -> Option<String> {
+    validate_topic_values(&[(key.to_owned(), value.to_owned())].into()).err()
+}
+
+/// The rules for the topics of one link.
+pub(in crate::api::mirrors) struct Rules {
+    defaults: ConfigMap,
+    filter: Filter,
+}
+
+impl Rules {
+    pub(in crate::api::mirrors) fn new(config: &Config, link: &Link) -> Self {
+        let entries = describe_topic(config, &ConfigMap::new()).into_iter();
+        let defaults = entries.filter_map(|entry| Some((entry.name, entry.value?))).collect();
+        Self { defaults, filter: link.filter("topic.properties") }
+    }
+
+    fn copied<'a>(&self, theirs: &'a Theirs) -> impl Iterator<Item = (&'a String, &'a Setting)> {
+        let is_known = |key: &str| RETAINING.contains(&key) || PORTABLE.contains(&key);
+        theirs.iter().filter(move |(key, _)| is_known(key) && self.filter.matches(key))
+    }
+
+    /// The first of the source's values that this cluster refuses. It holds up none of the others.
+    pub(in crate::api::mirrors) fn refused(&self, theirs: &Theirs) -> Option<String> {
+        self.copied(theirs).find_map(|(key, setting)| refusal(key, &setting.value))
+    }
+
+    /// The changes for a topic that has the settings `ours`. A setting that the source does not tell stays.
+    pub(in crate::api::mirrors) fn changes(
+        &self,
+        theirs: &Theirs,
+        ours: Option<&ConfigMap>,
+        extent: Extent,
+    ) -> Changes {
+        let mut changes = Changes::new();
+        for (key, setting) in self.copied(theirs) {
+            let (value, own) = (&setting.value, ours.and_then(|ours| ours.get(key)));
+            let default = self.defaults.get(key);
+            let wanted = match (RETAINING.contains(&key.as_str()), extent) {
+                _ if is_taken_for_unset(setting) => None,
+                (true, Extent::All) => Some(value.clone()),
+                (true, _) => Some(widest(key, own.or(default).unwrap_or(value), value)),
+                (false, Extent::KeepMore) => continue,
+                (false, _) => (setting.is_own() || default != Some(value)).then(|| value.clone()),
+            };
+            if wanted.as_ref() != own && refusal(key, value).is_none() {
+                changes.push((key.clone(), wanted));
+            }
+        }
+        changes
+    }
+
+    /// The settings of a new topic. Even those that the link leaves alone begin so that no record of the source goes.
+    pub(in crate::api::mirrors) fn first(&self, theirs: &Theirs) -> Changes {
+        let mut first = self.changes(theirs, None, Extent::All);
+        for key in RETAINING {
+            let told = theirs.get(key).filter(|it| refusal(key, &it.value).is_none());
+            let Some(default) = self.defaults.get(key) else { continue };
+            let value = match told {
+                Some(_) if self.filter.matches(key) => continue,
+                Some(told) => widest(key, default, &told.value),
+                None if key.starts_with("retention.") => "-1".to_owned(),
+                None => continue,
+            };
+            first.extend((value != *default).then(|| (key.to_owned(), Some(value))));
+        }
+        first
+    }
+}
+
+fn is_taken_for_unset(setting: &Setting) -> bool {
+    crate::faults::is_planted("mirror-default-is-unset")
+        && setting.origin == ConfigSource::Default.code()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MONTH: &str = "2592000000";
+
+    /// Settings that the source calls defaults.
+    fn theirs(all: &[(&str, &str)]) -> Theirs {
+        let origin = ConfigSource::Default.code();
+        let one = |(key, value): &(&str, &str)| {
+            ((*key).to_owned(), Setting { value: (*value).to_owned(), origin })
+        };
+        let mut theirs = all.iter().map(one).collect();
+        modernize(&mut theirs);
+        theirs
+    }
+
+    fn rules(excluded: &str) -> Rules {
+        let settings = [("mirror.topic.properties.exclude".to_owned(), excluded.to_owned())].into();
+        Rules::new(
+            &Config::combined([("log.dirs", "/data")]),
+            &Link { settings, ..Link::default() },
+        )
+    }
+
+    fn text(changes: Changes) -> String {
+        let one = |(key, value): (String, Option<String>)| match value {
+            Some(value) => format!("{key}={value}"),
+            None => format!("-{key}"),
+        };
+        changes.into_iter().map(one).collect::<Vec<_>>().join(" ")
+    }
+
+    fn changes(source: &[(&str, &str)], ours: &[(&str, &str)], extent: Extent) -> String {
+        let ours = ours.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
+        text(rules("segment.ms").changes(&theirs(source), Some(&ours.collect()), extent))
+    }
+
+    #[test]
+    fn the_defaults_of_the_source_count() {
+        let month = [("retention.ms", MONTH)];
+        assert_eq!(changes(&month, &[], Extent::All), "retention.ms=2592000000");
+        assert_eq!(changes(&month, &month, Extent::All), "");
+        let source = [("retention.bytes", "-1"), ("max.message.bytes", "9"), ("segment.ms", "5")];
+        assert_eq!(changes(&source, &[], Extent::All), "max.message.bytes=9 retention.bytes=-1");
+        let source = [("compression.type", "producer"), ("remote.storage.enable", "true")];
+        let ours = [("compression.type", "zstd"), ("retention.ms", "-1")];
+        assert_eq!(changes(&source, &ours, Extent::All), "-compression.type");
+
+        crate::faults::plant_here(Some("mirror-default-is-unset"));
+        let mistaken = changes(&month, &month, Extent::All);
+        crate::faults::plant_here(None);
+        assert!(mistaken == "-retention.ms" || !cfg!(debug_assertions));
+    }
+
+    #[test]
+    fn a_topic_in_doubt_never_keeps_less() {
+        let source =
+            [("cleanup.policy", "compact"), ("max.message.bytes", "9"), ("retention.ms", "1")];
+        let ours = [("retention.ms", "-1")];
+        assert_eq!(changes(&source, &ours, Extent::NoLoss), "cleanup.policy= max.message.bytes=9");
+        let ours = [("cleanup.policy", "compact,delete"), ("retention.ms", "0")];
+        let wider = "cleanup.policy=compact retention.ms=1";
+        assert_eq!(changes(&source, &ours, Extent::KeepMore), wider);
+    }
+
+    #[test]
+    fn the_values_of_an_older_kafka_hold_up_no_other() {
+        let source = [("retention.ms", "-5"), ("segment.bytes", "14"), (TIMESTAMP_DIFFERENCE, "7")];
+        let taken = "message.timestamp.after.max.ms=7 message.timestamp.before.max.ms=7";
+        assert_eq!(changes(&source, &[], Extent::All), format!("{taken} retention.ms=-1"));
+        assert!(rules("").refused(&theirs(&source)).unwrap().contains("segment.bytes"));
+    }
+
+    #[test]
+    fn a_new_topic_keeps_all_that_its_source_may_keep() {
+        let first = |source: &[(&str, &str)]| text(rules("retention.*").first(&theirs(source)));
+        assert_eq!(first(&[("retention.ms", MONTH)]), "retention.ms=2592000000");
+        assert_eq!(first(&[("retention.ms", "1")]), "");
+        assert_eq!(first(&[]), "retention.ms=-1");
+    }
+}
