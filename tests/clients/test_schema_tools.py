@@ -100,3 +100,38 @@ def test_the_console_tools_write_and_read(registry_node: RegistryNode, form: str
     formatter = ["--formatter", "io.confluent.kafka.formatter.AvroMessageFormatter", "--skip-message-on-error"]
     skipping = tool("console-consumer", *options, *formatter)
     assert (skipping.returncode, skipping.stdout) == (0, consumed.stdout)
+
+
+def test_an_id_counts_in_the_context_of_its_topic(tmp_path: Path) -> None:
+    node = RegistryNode(str(tmp_path / "data")).start()
+    try:
+        web = node.web
+        for subject, field in (("stock-value", "shelf"), (":.staging:payments-value", "cents")):
+            schema = json.dumps({"type": "record", "name": "R", "fields": [{"name": field, "type": "int"}]})
+            assert web.ok("POST", f"/subjects/{subject}/versions", {"schema": schema})["id"] == 1
+        web.create("payments")
+        topic = ["--bootstrap-server", node.address, "--topic", "payments"]
+        registry = f"schema.registry.url={web.url}"
+        by_id = [f"--reader-property={registry}", "--reader-property=value.schema.id=1"]
+        produced = tool("avro-console-producer", *topic, *by_id, given='{"cents": 7}\n')
+        assert produced.returncode == 0, produced
+        first = ["--partition=0", "--offset=0", "--max-messages=1", f"--formatter-property={registry}"]
+        assert tool("avro-console-consumer", *topic, *first).stdout == '{"cents":7}\n'
+        instance = web.ok("POST", "/consumers/g", {"format": "avro", "auto.offset.reset": "earliest"})["base_uri"]
+        web.ok("POST", f"{instance}/assignments", {"partitions": [{"topic": "payments", "partition": 0}]})
+        assert web.ok("GET", f"{instance}/records?timeout=30000")[0]["value"] == {"cents": 7}
+    finally:
+        node.stop()
+
+
+def test_rest_settings_without_an_effect_are_refused(registry_node: RegistryNode) -> None:
+    web = registry_node.web
+    cluster = web.cluster()
+    for method, path, body in (
+        ("POST", "/consumers/g", {"auto.offset.rest": "earliest"}),
+        ("POST", f"{cluster}/topics", {"topic_name": "misspelt", "partitions": 3}),
+        ("PUT", f"{cluster}/broker-configs/log.retention.ms", {"value": "1", "validate_only": True}),
+        ("DELETE", f"{cluster}/acls?resource_type=TOPIC&pattern_type=ANY&operation=ANY&permission=ANY&name=a", None),
+    ):
+        answer = web.call(method, path, body)
+        assert answer.status == 400 and ("unknown field" in str(answer) or "is none of" in str(answer)), answer

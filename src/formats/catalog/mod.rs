@@ -32,9 +32,10 @@ const REFERENCED_BYTES_MAX: usize = 16 << 20;
 const CACHED_MAX: usize = 512;
 const CACHED_BYTES_MAX: usize = 4 << 20;
 /// The memory that they may take on top of that while they are used.
-const GROWN_BYTES_MAX: usize = 256 << 20;
-/// The memory of schemas at which a call uses those that it has, before it fetches more.
-pub const HELD_BYTES_MAX: usize = 256 << 20;
+const GROWN_BYTES_MAX: usize = 32 << 20;
+/// The memory of schemas at which a call uses those that it has, before it fetches more. A key and a value with
+/// patterns stay below it.
+pub const HELD_BYTES_MAX: usize = 72 << 20;
 
 /// The way to a registry.
 pub trait Source {
@@ -128,7 +129,7 @@ pub fn referred_subject(referrer: &str, subject: &str) -> String {
 }
 
 /// The part of a record that has a schema.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Part {
     /// Its key.
     Key,
@@ -143,6 +144,11 @@ impl Part {
             Self::Key => "key",
             Self::Value => "value",
         }
+    }
+
+    /// The subject of a topic's keys or values.
+    pub fn subject(self, topic: &str) -> String {
+        format!("{topic}-{}", self.name())
     }
 
     /// The name of the header that may have the id of its schema.
@@ -228,17 +234,28 @@ impl<S: Source> Catalog<S> {
 
     /// The schema of an id as the registry describes it. `subject` chooses the context.
     pub async fn described(&self, id: SchemaId, subject: &str) -> Result<Value, Refusal> {
-        let target = match id {
-            SchemaId::Guid(_) => format!("/schemas/guids/{}", id_text(id)),
-            SchemaId::Id(id) if subject.starts_with(":.") => {
-                format!("/schemas/ids/{id}?subject={}", escaped(subject))
+        // The answer for a guid names no subject, so its references must name their context.
+        let (path, joint) = match id {
+            SchemaId::Guid(_) => {
+                (format!("/schemas/guids/{}?referenceFormat=qualified", id_text(id)), '&')
             }
-            SchemaId::Id(id) => format!("/schemas/ids/{id}"),
+            SchemaId::Id(id) => (format!("/schemas/ids/{id}"), '?'),
         };
-        self.source.call("GET", &target, None).await
+        if !subject.is_empty() {
+            match self
+                .source
+                .call("GET", &format!("{path}{joint}subject={}", escaped(subject)), None)
+                .await
+            {
+                // Below `/contexts/NAME` only that very subject is searched, and the producer may have used another.
+                Err(refusal) if refusal.is_missing() && !subject.starts_with(":.") => {}
+                found => return found,
+            }
+        }
+        self.source.call("GET", &path, None).await
     }
 
-    /// Parses a schema that is described as in the registry's interface, and belongs to `subject`.
+    /// Parses a schema that is described as in the registry's interface, and belongs to `subject` unless it names its own.
     async fn parse(&self, described: &Value, subject: &str) -> Result<Arc<Schema>, Refusal> {
         let name = described["schemaType"].as_str().unwrap_or(Format::Avro.name());
         let unknown = || Refusal::invalid(format!("{name} is not a type of schema"));
@@ -263,7 +280,7 @@ impl<S: Source> Catalog<S> {
         subject: &str,
     ) -> Result<Vec<(String, String)>, Refusal> {
         let (mut found, mut seen, mut bytes) = (Vec::new(), HashSet::new(), 0);
-        let mut steps = fetches(described, subject);
+        let mut steps = fetches(described, described["subject"].as_str().unwrap_or(subject));
         while let Some(step) = steps.pop() {
             match step {
                 Step::Keep { name, text } => found.push((name, text)),
@@ -278,7 +295,10 @@ impl<S: Source> Catalog<S> {
                         return Err(Refusal::invalid("the schema has too many references"));
                     }
                     steps.push(Step::Keep { name, text });
-                    steps.extend(fetches(&referred, &subject));
+                    steps.extend(fetches(
+                        &referred,
+                        referred["subject"].as_str().unwrap_or(&subject),
+                    ));
                 }
                 Step::Fetch { .. } => {}
             }

@@ -1,9 +1,12 @@
 //! Decodes keys and values by the ids that they carry. The schemas are fetched first, so that decoding never waits.
+//!
+//! Each context of a registry counts its own ids. So an id is looked up, and kept, together with the topic and the
+//! part of the record: the registry finds the context by their subject.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use super::{Catalog, HELD_BYTES_MAX, Refusal, Source};
+use super::{Catalog, HELD_BYTES_MAX, Part, Refusal, Source};
 use crate::schema::framing::{Frame, SchemaId};
 use crate::schema::{Format, JsonText, Schema};
 
@@ -21,50 +24,74 @@ pub enum Style {
 pub struct Decoded {
     /// The id of its schema.
     pub id: SchemaId,
+    /// A subject of the schema, if the id counts in another context than the default one.
+    pub qualified_subject: Option<Arc<str>>,
     /// The format of its schema.
     pub format: Format,
     /// Its content.
     pub value: JsonText,
 }
 
-/// The schemas of some ids, or the reasons why they are missing.
+#[derive(Clone)]
+struct Reader {
+    schema: Arc<Schema>,
+    qualified_subject: Option<Arc<str>>,
+}
+
+type OfTopic = HashMap<(Part, SchemaId), Result<Reader, Refusal>>;
+
+/// The schemas of some ids by topic, or the reasons why they are missing.
 #[derive(Clone, Default)]
-pub struct Readers(HashMap<SchemaId, Result<Arc<Schema>, Refusal>>);
+pub struct Readers(HashMap<String, OfTopic>);
 
 impl Readers {
-    /// Fetches the schema of `id`, unless that was tried before.
+    /// Fetches the schema that `id` means in the keys or values of a topic, unless that was tried before.
     pub async fn learn(
         &mut self,
         catalog: &Catalog<impl Source>,
+        (topic, part): (&str, Part),
         id: SchemaId,
     ) -> Result<(), Refusal> {
         let outcome = |known: &Result<_, Refusal>| known.as_ref().map(drop).map_err(Refusal::clone);
-        if let Some(known) = self.0.get(&id) {
+        if let Some(known) = self.get((topic, part), id) {
             return outcome(known);
         }
-        let fetching = async { catalog.parse(&catalog.described(id, "").await?, "").await };
-        let fetched = fetching.await.map_err(|refusal| Refusal {
+        let fetching = async {
+            let described = catalog.described(id, &part.subject(topic)).await?;
+            let subject = described["subject"].as_str().filter(|subject| subject.starts_with(":."));
+            let schema = catalog.parse(&described, "").await?;
+            Ok(Reader { schema, qualified_subject: subject.map(Arc::from) })
+        };
+        let fetched = fetching.await.map_err(|refusal: Refusal| Refusal {
             message: format!("the schema {}: {refusal}", id_text(id)),
             ..refusal
         });
-        outcome(self.0.entry(id).or_insert(fetched))
+        outcome(self.0.entry(topic.to_owned()).or_default().entry((part, id)).or_insert(fetched))
+    }
+
+    fn get(&self, (topic, part): (&str, Part), id: SchemaId) -> Option<&Result<Reader, Refusal>> {
+        self.0.get(topic)?.get(&(part, id))
     }
 
     /// Whether its schemas take so much memory that no more should be fetched. The two of one record always fit.
     pub fn is_full(&self) -> bool {
-        let schemas = self.0.values().flatten();
+        let all = || self.0.values().flat_map(HashMap::values);
+        let mut seen = HashSet::new();
+        let schemas = all().flatten().map(|reader| &reader.schema);
+        let schemas = schemas.filter(|schema| seen.insert(Arc::as_ptr(schema)));
         let bytes: usize = schemas.map(|schema| schema.parsed_bytes() + schema.grown_bytes()).sum();
-        self.0.len() >= 2 && bytes >= HELD_BYTES_MAX
+        all().count() >= 2 && bytes >= HELD_BYTES_MAX
     }
 
     /// Forgets the ids without a schema, so that they are asked for again.
     pub fn forget_failures(&mut self) {
-        self.0.retain(|_, schema| schema.is_ok());
+        self.0.values_mut().for_each(|known| known.retain(|_, reader| reader.is_ok()));
     }
 
-    /// Decodes a key or a value. `header` is the value of the record's last header with the id of its schema.
+    /// Decodes a key or a value of a topic. `header` is the value of the record's last header with the id of its schema.
     pub fn decode(
         &self,
+        of: (&str, Part),
         header: Option<&[u8]>,
         data: &[u8],
         style: Style,
@@ -72,10 +99,12 @@ impl Readers {
         let frame = Frame::read(header, data)?;
         let unknown =
             || Refusal::invalid(format!("the schema {} was not fetched", id_text(frame.id)));
-        let schema = self.0.get(&frame.id).ok_or_else(unknown)?.as_ref().map_err(Refusal::clone)?;
+        let reader = self.get(of, frame.id).ok_or_else(unknown)?;
+        let Reader { schema, qualified_subject } = reader.as_ref().map_err(Refusal::clone)?;
         let (indexes, payload) = frame.payload(schema.format())?;
         let value = schema.decode_text(&indexes, payload, style == Style::Readable)?;
-        Ok(Decoded { id: frame.id, format: schema.format(), value })
+        let qualified_subject = qualified_subject.clone();
+        Ok(Decoded { id: frame.id, qualified_subject, format: schema.format(), value })
     }
 }
 

@@ -8,6 +8,8 @@ use serde_json::json;
 
 use super::*;
 
+const VALUES: (&str, Part) = ("t", Part::Value);
+
 struct Table {
     answers: Vec<(&'static str, Value)>,
     calls: RefCell<Vec<String>>,
@@ -76,11 +78,12 @@ fn a_record_is_read_as_it_was_written() {
     let bytes = writer.encode(br#"{"c":"BLUE"}"#).expect("it fits");
     assert_eq!(bytes, [0, 0, 0, 0, 7, 2]);
     let mut readers = Readers::default();
-    assert_eq!(now(readers.learn(&catalog, SchemaId::Id(7))), Ok(()));
-    let decoded = readers.decode(None, &bytes, Style::Exact).expect("it is whole");
+    assert_eq!(now(readers.learn(&catalog, VALUES, SchemaId::Id(7))), Ok(()));
+    let decoded = readers.decode(VALUES, None, &bytes, Style::Exact).expect("it is whole");
     assert_eq!(decoded.value.to_string(), r#"{"c":"BLUE"}"#);
-    assert!(now(readers.learn(&catalog, SchemaId::Id(8))).is_err());
-    let unknown = readers.decode(None, &[0, 0, 0, 0, 8], Style::Exact).expect_err("no schema");
+    assert!(now(readers.learn(&catalog, VALUES, SchemaId::Id(8))).is_err());
+    let unknown =
+        readers.decode(VALUES, None, &[0, 0, 0, 0, 8], Style::Exact).expect_err("no schema");
     assert_eq!(unknown.message, "the schema 8: not found");
 }
 
@@ -118,13 +121,50 @@ fn a_given_schema_is_no_larger_than_a_new_one() {
 
 #[test]
 fn readers_are_full_with_a_few_large_schemas() {
-    let large = refers(&format!("\"int\"{}", " ".repeat(3 << 20)), &[]);
+    let large = |more: usize| refers(&format!("\"int\"{}", " ".repeat((1 << 20) + more)), &[]);
     let targets = ["GET /schemas/ids/1", "GET /schemas/ids/2", "GET /schemas/ids/3"];
-    let catalog = catalog(&targets.map(|target| (target, large.clone())));
+    let catalog =
+        catalog(&targets.map(|target| (target, large(usize::from(target.as_bytes()[17])))));
     let mut readers = Readers::default();
     for id in 1..=3 {
         assert!(!readers.is_full());
-        assert_eq!(now(readers.learn(&catalog, SchemaId::Id(id))), Ok(()));
+        assert_eq!(now(readers.learn(&catalog, VALUES, SchemaId::Id(id))), Ok(()));
     }
     assert!(readers.is_full());
+}
+
+#[test]
+fn an_id_and_its_references_count_in_the_context_of_the_topic() {
+    let symbols = |symbol: &str| {
+        refers(&format!(r#"{{"type":"enum","name":"C","symbols":["{symbol}"]}}"#), &[])
+    };
+    let usual =
+        refers(r#"{"type":"record","name":"O","fields":[{"name":"c","type":"C"}]}"#, &["C"]);
+    let mut staged = usual.clone();
+    staged["subject"] = ":.x:t-value".into();
+    let catalog = catalog(&[
+        ("GET /schemas/ids/7", usual.clone()),
+        ("GET /schemas/ids/7?subject=t-value", staged.clone()),
+        (
+            "GET /schemas/ids/7/versions?subject=t-value",
+            json!([{"subject": ":.x:t-value", "version": 1}]),
+        ),
+        ("GET /subjects/t-value/versions/latest", staged.clone()),
+        ("POST /subjects/t-value", staged),
+        ("GET /subjects/C/versions/1?deleted=true", symbols("USUAL")),
+        ("GET /subjects/%3A.x%3AC/versions/1?deleted=true", symbols("STAGED")),
+    ]);
+    let (mut readers, bytes) = (Readers::default(), [0, 0, 0, 0, 7, 0]);
+    for (of, symbol) in
+        [(VALUES, "STAGED"), (("t", Part::Key), "USUAL"), (("u", Part::Value), "USUAL")]
+    {
+        assert_eq!(now(readers.learn(&catalog, of, SchemaId::Id(7))), Ok(()));
+        let decoded = readers.decode(of, None, &bytes, Style::Exact).expect("it is whole");
+        assert_eq!(decoded.value.to_string(), format!(r#"{{"c":"{symbol}"}}"#), "{of:?}");
+    }
+    let given = Choice::Given { described: usual, registers: false, normalizes: false };
+    for choice in [Choice::Id(7), Choice::Version(-1), given] {
+        let writer = writer(&catalog, &choice).expect("it is registered");
+        assert_eq!(writer.encode(br#"{"c":"STAGED"}"#), Ok(bytes.to_vec()), "{choice:?}");
+    }
 }

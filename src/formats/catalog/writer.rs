@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 
-use super::{Catalog, Part, Refusal, Source, escaped};
+use super::{Catalog, Part, Refusal, Source, escaped, referred_subject};
 use crate::schema::framing::{SchemaId, write_prefix};
 use crate::schema::{Format, Schema, TEXT_BYTES_MAX};
 
@@ -84,7 +84,7 @@ impl Naming {
         });
         Ok(match self {
             Self::Subject(subject) => subject.clone(),
-            Self::Topic => format!("{topic}-{}", part.name()),
+            Self::Topic => part.subject(topic),
             Self::Record => record?,
             Self::TopicRecord => format!("{topic}-{}", record?),
         })
@@ -120,19 +120,21 @@ impl<S: Source> Catalog<S> {
                 described.clone()
             }
         };
-        let schema = self.parse(&described, context).await?;
-        let indexes = match message {
-            None => Vec::new(),
-            Some(name) => schema
-                .message_indexes(name)
-                .ok_or_else(|| Refusal::invalid(format!("the schema has no message {name}")))?,
-        };
+        let mut schema = self.parse(&described, context).await?;
+        let mut indexes = indexes_in(&schema, message)?;
         let subject = naming.subject(topic, part, schema.record_name(&indexes))?;
         let stored = match choice {
             Choice::Id(id) => self.under_subject(described, *id, &subject).await?,
             Choice::Version(_) => described,
             Choice::Given { registers, normalizes, .. } => {
-                self.find_or_register(&described, &subject, *registers, *normalizes).await?
+                let stored =
+                    self.find_or_register(&described, &subject, *registers, *normalizes).await?;
+                // Readers get the stored one. It may have the references of another context, or other indexes.
+                if stored["schema"].is_string() {
+                    schema = self.parse(&stored, &subject).await?;
+                    indexes = indexes_in(&schema, message)?;
+                }
+                stored
             }
         };
         refuse_rules(&stored)?;
@@ -150,7 +152,10 @@ impl<S: Source> Catalog<S> {
     ) -> Result<Value, Refusal> {
         let target = format!("/schemas/ids/{id}/versions?subject={}", escaped(subject));
         let users = self.source.call("GET", &target, None).await?;
-        let found = users.as_array().into_iter().flatten().find(|user| user["subject"] == subject);
+        // The registry may have found the subject in another context.
+        let is_same = |holder: &&str| referred_subject(holder, subject) == *holder;
+        let holder = described["subject"].as_str().filter(is_same).unwrap_or(subject);
+        let found = users.as_array().into_iter().flatten().find(|user| user["subject"] == holder);
         let foreign = || Refusal::invalid(format!("the schema {id} is no version of {subject}"));
         described["version"] = found.ok_or_else(foreign)?["version"].clone();
         described["id"] = id.into();
@@ -177,6 +182,13 @@ impl<S: Source> Catalog<S> {
         // The answer may have only the id, and the registry may have added the subject's rules.
         Ok(self.source.call("POST", &look_up, Some(described)).await.unwrap_or(registered))
     }
+}
+
+/// The place of the Protobuf message with this full name; empty without a name.
+fn indexes_in(schema: &Schema, message: Option<&str>) -> Result<Vec<i32>, Refusal> {
+    let Some(name) = message else { return Ok(Vec::new()) };
+    let missing = || Refusal::invalid(format!("the schema has no message {name}"));
+    schema.message_indexes(name).ok_or_else(missing)
 }
 
 fn refuse_rules(stored: &Value) -> Result<(), Refusal> {

@@ -6,7 +6,8 @@
 //!
 //! Invariants:
 //! * No input or output, and no clock. A reference is resolved only among the texts that the caller passes in.
-//! * The canonical text is the one that Confluent's registry stores, because ids are found by its hash.
+//! * The canonical text is the one that Confluent's registry stores, because ids are found by its hash. Where that
+//!   one is wrong, [`Schema::former_text`] has it.
 //! * No schema and no payload costs more than `limits` allows, and none overflows a stack of 2 MiB.
 //! * A comparison that reaches a limit is an incompatibility, never a silent "compatible".
 
@@ -238,6 +239,24 @@ impl Schema {
             Parsed::Protobuf(schema) => schema.normalized(),
             Parsed::Json(schema) => schema.normalized(),
         }
+    }
+
+    /// The canonical or normalised text as Confluent's registry and earlier releases store it, where that differs: in a
+    /// few cases it is invalid for `protoc`, or has lost a group. Stored schemas must still be found by it.
+    pub fn former_text(&self, is_normalized: bool) -> Option<String> {
+        let Parsed::Protobuf(schema) = &self.0 else { return None };
+        schema.former_text(is_normalized)
+    }
+
+    /// Whether it was given as a descriptor of Protobuf.
+    pub fn is_descriptor(&self) -> bool {
+        matches!(&self.0, Parsed::Protobuf(schema) if schema.is_descriptor())
+    }
+
+    /// The normalised text of a Protobuf schema with only those parts that the registry keeps of a descriptor.
+    pub fn normalized_descriptor(&self) -> Option<String> {
+        let Parsed::Protobuf(schema) = &self.0 else { return None };
+        schema.normalized_descriptor()
     }
 
     /// The text for a request with `format=`. A format that is unknown gives the canonical text.

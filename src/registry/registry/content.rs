@@ -132,6 +132,8 @@ pub(super) struct Version {
     pub(super) content: Arc<Content>,
     /// Computed at the first need; none if the schema cannot be parsed.
     pub(super) prints: OnceLock<Option<Prints>>,
+    /// The hash of a Protobuf schema without the parts that a descriptor loses, computed at the first need.
+    pub(super) descriptor_print: OnceLock<Option<Hash>>,
     /// Kept only for a validation that needs the name of a record.
     pub(super) record_names: OnceLock<Option<Arc<RecordNames>>>,
 }
@@ -148,6 +150,7 @@ impl Version {
             stored_hash: None,
             content: Arc::new(content),
             prints: OnceLock::new(),
+            descriptor_print: OnceLock::new(),
             record_names: OnceLock::new(),
         }
     }

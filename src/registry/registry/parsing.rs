@@ -113,6 +113,11 @@ fn prints(state: &State, version: &Version) -> Option<Prints> {
     })
 }
 
+fn descriptor_print(state: &State, version: &Version) -> Option<Hash> {
+    let print = || Some(hash(&parse_stored(state, version).ok()?.normalized_descriptor()?));
+    *version.descriptor_print.get_or_init(print)
+}
+
 /// The treatment of a schema that a request has sent.
 #[derive(Clone, Copy)]
 pub(super) struct Terms {
@@ -126,6 +131,8 @@ pub(super) struct Terms {
 pub(super) struct Draft {
     pub(super) content: Content,
     pub(super) schema: Schema,
+    /// See [`Schema::former_text`].
+    former_text: Option<String>,
 }
 
 impl Draft {
@@ -155,7 +162,16 @@ impl Draft {
         } else {
             content.text = schema.canonical().to_owned();
         }
-        Ok(Self { content, schema })
+        let former_text = schema.former_text(terms.normalizes);
+        Ok(Self { content, schema, former_text })
+    }
+
+    /// Keeps the text of an import that is in the former spelling: records may name its guid.
+    pub(super) fn keeping(mut self, sent: &str) -> Self {
+        if let Some(former) = self.former_text.as_mut().filter(|former| *former == sent) {
+            std::mem::swap(former, &mut self.content.text);
+        }
+        self
     }
 
     /// The first of `versions` that is this schema. Stored schemas are parsed only if none has the very same text.
@@ -168,8 +184,12 @@ impl Draft {
         let alike = || versions.iter().copied().filter(|version| self.has_contract_of(version));
         let has_references = |version: &Version| version.content.references == sent.references;
         let same = alike().find(|one| one.content.text == sent.text && has_references(one));
+        let former = || {
+            let text = self.former_text.as_ref()?;
+            alike().find(|one| one.content.text == *text && has_references(one))
+        };
         let text = hash(&sent.text);
-        same.or_else(|| {
+        same.or_else(former).or_else(|| {
             alike().find(|version| match has_references(version) {
                 true => prints(state, version).is_some_and(|it| it.canonical == text),
                 false if sent.references.is_empty() && self.schema.format() == Format::Avro => {
@@ -180,18 +200,31 @@ impl Draft {
         })
     }
 
-    /// The first of `versions` that differs from this schema only in its spelling, such as the order of keys.
+    /// The first of `versions` that differs from this schema only in its spelling, such as the order of keys. A
+    /// descriptor also finds a text with options that the registry does not keep of descriptors.
     pub(super) fn find_normalized<'a>(
         &self,
         state: &State,
         versions: &[&'a Arc<Version>],
     ) -> Option<&'a Arc<Version>> {
-        let text = hash(&self.schema.normalized());
         let references: BTreeSet<_> = self.content.references.iter().collect();
-        versions.iter().copied().find(|version| {
-            self.has_contract_of(version)
-                && version.content.references.iter().collect::<BTreeSet<_>>() == references
-                && prints(state, version).is_some_and(|prints| prints.normalized == text)
+        let alike = || {
+            versions.iter().copied().filter(|version| {
+                self.has_contract_of(version)
+                    && version.content.references.iter().collect::<BTreeSet<_>>() == references
+            })
+        };
+        let with_text = |text: String| {
+            let text = hash(&text);
+            alike().find(|version| prints(state, version).is_some_and(|it| it.normalized == text))
+        };
+        let found = with_text(self.schema.normalized());
+        if found.is_some() || !self.schema.is_descriptor() {
+            return found;
+        }
+        self.schema.former_text(true).and_then(with_text).or_else(|| {
+            let print = hash(&self.schema.normalized_descriptor()?);
+            alike().find(|version| descriptor_print(state, version) == Some(print))
         })
     }
 

@@ -11,6 +11,9 @@ const LEVEL: &str = "compatibilityLevel";
 /// The same in PUT and its answer.
 const LEVEL_SENT: &str = "compatibility";
 
+/// Two names of one setting: Confluent's, and an earlier one.
+const VALIDATE_NEW: [&str; 2] = ["validateNewSchemas", "validateNames"];
+
 const LEVELS: [&str; 7] = [
     "NONE",
     "BACKWARD",
@@ -32,16 +35,25 @@ impl Settings {
         Self(value)
     }
 
-    /// Applies the body of a PUT: an absent field stays, and null removes one.
+    /// Applies the body of a PUT: an absent field stays, and null removes one. An unknown field is refused, unless it
+    /// is null or repeats the value that another registry has stored.
     pub(super) fn change(&mut self, body: &Object) -> Result<(), Fault> {
+        let is_given = |name: &str| body.get(name).is_some_and(|value| !value.is_null());
+        if VALIDATE_NEW.iter().any(|name| body.contains_key(*name)) {
+            self.0.retain(|name, _| !VALIDATE_NEW.contains(&name.as_str()));
+        }
         for name in body.keys().map(String::as_str) {
             let value = match name {
-                LEVEL_SENT => one_of(body, name, &LEVELS, "compatibility level")?,
+                // Clients send back the answer to a GET, some of them with both names.
+                LEVEL if !is_given(LEVEL) || is_given(LEVEL_SENT) => continue,
+                LEVEL_SENT if !is_given(LEVEL_SENT) && is_given(LEVEL) => continue,
+                LEVEL | LEVEL_SENT => one_of(body, name, &LEVELS, "compatibility level")?,
                 "compatibilityPolicy" => {
                     one_of(body, name, &["STRICT", "LENIENT"], "compatibility policy")?
                 }
                 "alias" | "compatibilityGroup" => json!(json::text(body, name)?),
-                "normalize" | "validateFields" | "validateNames" | "validateRules" => {
+                "normalize" | "validateFields" | "validateNames" | "validateNewSchemas"
+                | "validateRules" => {
                     json!(json::flag(body, name)?)
                 }
                 "defaultMetadata" | "overrideMetadata" => {
@@ -52,7 +64,9 @@ impl Settings {
                     rules.iter().try_for_each(Rules::check)?;
                     json!(rules.map(|rules| rules.to_json()))
                 }
-                _ => continue,
+                _ if !is_given(name) => Value::Null,
+                _ if self.0.get(name) == body.get(name) => continue,
+                _ => return Err(unknown(name)),
             };
             let name = if name == LEVEL_SENT { LEVEL } else { name };
             if value.is_null() || value == "" {
@@ -66,7 +80,9 @@ impl Settings {
 
     /// Takes the missing fields from the settings of a wider scope. An alias is never inherited.
     pub(super) fn inherit(&mut self, wider: &Self) {
-        for (name, value) in wider.0.iter().filter(|(name, _)| *name != "alias") {
+        let has_own = VALIDATE_NEW.iter().any(|name| self.0.contains_key(*name));
+        let is_kept_out = |name: &str| name == "alias" || has_own && VALIDATE_NEW.contains(&name);
+        for (name, value) in wider.0.iter().filter(|(name, _)| !is_kept_out(name)) {
             self.0.entry(name).or_insert_with(|| value.clone());
         }
     }
@@ -95,6 +111,11 @@ impl Settings {
         self.0.get(name)?.as_bool()
     }
 
+    /// Whether new schemas get the strict checks.
+    pub(super) fn validate_new_schemas(&self) -> bool {
+        VALIDATE_NEW.iter().find_map(|name| self.flag(name)).unwrap_or(true)
+    }
+
     pub(super) fn level(&self) -> &str {
         self.text(LEVEL).unwrap_or("BACKWARD")
     }
@@ -104,6 +125,11 @@ impl Settings {
         let names = ["defaultMetadata", "overrideMetadata", "defaultRuleSet", "overrideRuleSet"];
         names.iter().any(|name| self.0.contains_key(*name))
     }
+}
+
+/// The error for a field of `/config` or `/mode` that would have no effect.
+pub(super) fn unknown(name: &str) -> Fault {
+    Fault::new(422, format!("This registry has no setting '{name:.100}'"))
 }
 
 fn one_of(body: &Object, name: &str, words: &[&str], kind: &str) -> Result<Value, Fault> {

@@ -110,20 +110,30 @@ impl<'a> Validator<'a> {
             SchemaId::Id(id) => (state.with_id(id), [&[0][..], &id.to_be_bytes()].concat()),
             SchemaId::Guid(guid) => (state.with_guid(&guid), [&[1][..], &guid].concat()),
         };
-        let subject = if self.strategy == Strategy::Topic {
-            format!("{topic}-{side}")
+        let (subject, named) = if self.strategy == Strategy::Topic {
+            (format!("{topic}-{side}"), None)
         } else {
             let holder = holders.iter().find(|one| one.context() == names::DEFAULT);
             let Some(version) = holder.or(holders.first()) else {
                 return Err(self.miss(frame.id, "is not registered".to_owned()));
             };
             let name = self.record_name(frame, version, &mut prefix)?;
-            if self.strategy == Strategy::Record { name } else { format!("{topic}-{name}") }
+            (
+                if self.strategy == Strategy::Record { name } else { format!("{topic}-{name}") },
+                Some(version),
+            )
         };
         let subject = state.unaliased(subject);
         match holders.binary_search_by(|version| (*version.subject).cmp(&subject)) {
-            Ok(_) => Ok(prefix),
-            Err(_) => {
+            // An alias may lead into a context where the id means another schema than the one that has given the name.
+            Ok(at)
+                if named.is_none_or(|named| {
+                    named.context() == holders[at].context() || named.guid == holders[at].guid
+                }) =>
+            {
+                Ok(prefix)
+            }
+            _ => {
                 Err(self.miss(frame.id, format!("is not registered under the subject '{subject}'")))
             }
         }

@@ -166,7 +166,7 @@ pub(super) async fn search(
         direction.next(*edge, bounds, 1).is_empty()
     });
     if let Some(schemas) = schemas {
-        records = decode(schemas, records, LISTED_BYTES).await?;
+        records = decode(schemas, &asked.topic, records, LISTED_BYTES).await?;
     }
     Ok(json!({"records": records, "before": before, "after": after, "over": is_over}))
 }
@@ -193,7 +193,7 @@ pub(super) async fn whole(
     read(cluster, &asked.topic, &mut stretches, &show, &mut budget).await?;
     let mut records: Vec<_> = stretches.into_iter().flat_map(Stretch::into_records).collect();
     if let Some(schemas) = schemas {
-        records = decode(schemas, records, WHOLE_BYTES).await?;
+        records = decode(schemas, &asked.topic, records, WHOLE_BYTES).await?;
     }
     records.pop().ok_or_else(|| Fault::unknown("There is no record at this offset."))
 }

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::fault::Fault;
 use super::records::piece;
 use crate::catalog::{
-    Readers, Refusal, Source as _, Style, diff, escaped, id_text, referred_subject,
+    Part, Readers, Refusal, Source as _, Style, diff, escaped, id_text, referred_subject,
 };
 use crate::local_registry::Schemas;
 use crate::schema::framing::Frame;
@@ -131,12 +131,15 @@ fn lines(old: &Value, new: &Value) -> Value {
 #[derive(Deserialize)]
 pub(super) struct Id {
     id: String,
+    /// It chooses the context of an id.
+    #[serde(default)]
+    subject: String,
 }
 
 /// The versions that have the schema of an id or a guid.
 pub(super) async fn owners(schemas: &Schemas, asked: Id) -> Result<Value, Fault> {
     let (id, context) = match asked.id.parse::<i32>() {
-        Ok(id) => (json!(id), String::new()),
+        Ok(id) => (json!(id), format!("&subject={}", escaped(&asked.subject))),
         Err(_) => {
             let mut ids =
                 get(schemas, &format!("/schemas/guids/{}/ids", escaped(&asked.id))).await?;
@@ -195,47 +198,59 @@ fn take_framed(piece: &mut Value) -> Option<(Option<Vec<u8>>, Vec<u8>)> {
 /// Gives keys and values with a schema the field `schema`: their JSON as a piece of at most `bytes_max`, or an error.
 pub(super) async fn decode(
     schemas: &Schemas,
+    topic: &str,
     mut records: Vec<Value>,
     bytes_max: usize,
 ) -> Result<Vec<Value>, Fault> {
     let (mut readers, mut work) = (Readers::default(), Vec::new());
     for at in 0..records.len() {
-        for part in ["key", "value"] {
-            let Some((header, data)) = records[at].get_mut(part).and_then(take_framed) else {
+        for part in [Part::Key, Part::Value] {
+            let Some((header, data)) = records[at].get_mut(part.name()).and_then(take_framed)
+            else {
                 continue;
             };
             if let Ok(frame) = Frame::read(header.as_deref(), &data) {
                 // The decoding reports a schema that is missing.
-                let _ = readers.learn(schemas, frame.id).await;
+                let _ = readers.learn(schemas, (topic, part), frame.id).await;
                 work.push((at, part, header, data));
             }
         }
         if readers.is_full() {
-            records = decode_with(schemas, take(&mut readers), take(&mut work), records, bytes_max)
-                .await?;
+            records = decode_with(
+                schemas,
+                (take(&mut readers), topic),
+                take(&mut work),
+                records,
+                bytes_max,
+            )
+            .await?;
         }
     }
-    decode_with(schemas, readers, work, records, bytes_max).await
+    decode_with(schemas, (readers, topic), work, records, bytes_max).await
 }
 
-/// The place of a record, the name of one of its parts, and the header and the data of that.
-type Framed = (usize, &'static str, Option<Vec<u8>>, Vec<u8>);
+/// The place of a record, one of its parts, and the header and the data of that.
+type Framed = (usize, Part, Option<Vec<u8>>, Vec<u8>);
 
 async fn decode_with(
     schemas: &Schemas,
-    readers: Readers,
+    (readers, topic): (Readers, &str),
     work: Vec<Framed>,
     mut records: Vec<Value>,
     bytes_max: usize,
 ) -> Result<Vec<Value>, Fault> {
+    let topic = topic.to_owned();
     let decoding = move || {
         for (at, part, header, data) in work {
-            records[at][part]["schema"] =
-                match readers.decode(header.as_deref(), &data, Style::Readable) {
+            records[at][part.name()]["schema"] =
+                match readers.decode((&topic, part), header.as_deref(), &data, Style::Readable) {
                     Ok(decoded) => {
                         let mut shown = piece(decoded.value.to_string().as_bytes(), bytes_max);
                         (shown["id"], shown["type"]) =
                             (id_text(decoded.id).into(), decoded.format.name().into());
+                        if let Some(subject) = decoded.qualified_subject {
+                            shown["subject"] = (*subject).into();
+                        }
                         shown
                     }
                     Err(why) => json!({"error": why.message}),

@@ -43,8 +43,8 @@ pub(super) async fn make(
     let mut readers = Readers::default();
     if matches!(form, Embedded::Schema(_)) {
         let chunks = chunks.clone();
-        for id in schemas.source.compute(move || ids(&chunks, bytes_max)).await? {
-            if readers.learn(schemas, id).await.is_err() || readers.is_full() {
+        for (topic, part, id) in schemas.source.compute(move || ids(&chunks, bytes_max)).await? {
+            if readers.learn(schemas, (&topic, part), id).await.is_err() || readers.is_full() {
                 break;
             }
         }
@@ -52,17 +52,18 @@ pub(super) async fn make(
     Ok(schemas.source.compute(move || write(&chunks, form, &readers, bytes_max)).await?)
 }
 
-/// The ids of the first schemas that the records name, in their order.
-fn ids(chunks: &[Chunk], bytes_max: usize) -> Vec<SchemaId> {
-    let (mut ids, mut bytes) = (Vec::new(), 0);
+/// The ids of the first schemas that the records name, in their order, each with its topic and its part.
+fn ids(chunks: &[Chunk], bytes_max: usize) -> Vec<(String, Part, SchemaId)> {
+    let (mut ids, mut bytes): (Vec<(&str, Part, SchemaId)>, _) = (Vec::new(), 0);
     for chunk in chunks {
         // The writing meets a damaged chunk too, and reports it.
         let _ = chunk.records_within(UNPACKED_BYTES_MAX, |_, record| {
-            let parts =
-                [Part::Key, Part::Value].into_iter().filter_map(|part| framed(record, part));
-            for frame in parts.filter_map(|(header, data)| Frame::read(header, data).ok()) {
-                if !ids.contains(&frame.id) {
-                    ids.push(frame.id);
+            for part in [Part::Key, Part::Value] {
+                let frame =
+                    framed(record, part).and_then(|(header, data)| Frame::read(header, data).ok());
+                let named = frame.map(|frame| (&*chunk.place.topic, part, frame.id));
+                if let Some(named) = named.filter(|named| !ids.contains(named)) {
+                    ids.push(named);
                 }
             }
             bytes += record.size_in_bytes;
@@ -76,7 +77,7 @@ fn ids(chunks: &[Chunk], bytes_max: usize) -> Vec<SchemaId> {
             break;
         }
     }
-    ids
+    ids.into_iter().map(|(topic, part, id)| (topic.to_owned(), part, id)).collect()
 }
 
 fn write(chunks: &[Chunk], form: Embedded, readers: &Readers, bytes_max: usize) -> Handout {
@@ -86,7 +87,7 @@ fn write(chunks: &[Chunk], form: Embedded, readers: &Readers, bytes_max: usize) 
         let (mut end, mut is_cut) = (chunk.position, false);
         let read = chunk.records_within(UNPACKED_BYTES_MAX, |_, record| {
             let (partition, offset) = (place.partition, record.offset);
-            let part = |part| content(record, part, form, readers).map_err(|why| unreadable(chunk, part, offset, &why));
+            let part = |part| content(record, (&place.topic, part), form, readers).map_err(|why| unreadable(chunk, part, offset, &why));
             let text = part(Part::Key).and_then(|key| {
                 let value = part(Part::Value)?;
                 Ok(format!(r#"{{"topic":{topic},"key":{key},"value":{value},"partition":{partition},"offset":{offset}}}"#))
@@ -121,7 +122,7 @@ fn write(chunks: &[Chunk], form: Embedded, readers: &Readers, bytes_max: usize) 
 /// A key or a value as JSON.
 fn content(
     record: &Record<'_>,
-    part: Part,
+    (topic, part): (&str, Part),
     form: Embedded,
     readers: &Readers,
 ) -> Result<String, Refusal> {
@@ -143,7 +144,7 @@ fn content(
             (Part::Key, None, Ok(text)) if !text.starts_with(['\0', '\u{1}']) => {
                 json!(text).to_string()
             }
-            _ => readers.decode(header, data, Style::Exact)?.value.to_string(),
+            _ => readers.decode((topic, part), header, data, Style::Exact)?.value.to_string(),
         },
     })
 }

@@ -10,7 +10,7 @@ use crate::schema::misfit::short;
 
 /// A pattern is compiled with the first of these sizes that is enough, and pays for that.
 const SIZES: [usize; 3] = [32 << 10, 512 << 10, 8 << 20];
-const ALL_SIZES_MAX: usize = 64 << 20;
+const ALL_SIZES_MAX: usize = 32 << 20;
 /// The price of a wide class under `(?i)`. It takes little memory, but its compilation may visit all of Unicode.
 const FOLD_COST: usize = 256 << 10;
 const BACKTRACKS_MAX: usize = 20_000;

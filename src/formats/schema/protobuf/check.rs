@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::names::{Kind, Scope};
 use super::tree::{Enum, Extend, Field, File, Message, Reserved, Type, word};
-use super::{ProtobufSchema, Result, invalid};
+use super::{ProtobufSchema, Result, check_options, invalid};
 
 pub(super) fn new_schema(schema: &ProtobufSchema) -> Result<()> {
     if schema.canonical.is_empty() {
@@ -19,7 +19,7 @@ pub(super) fn new_schema(schema: &ProtobufSchema) -> Result<()> {
             message_type(package, &argument.message, &format!("the method '{}'", method.name))?;
         }
     }
-    Ok(())
+    check_options::file(file, package)
 }
 
 /// Refuses a circle. Takes away the files that nothing imports, until none is left or all are imported.

@@ -1,7 +1,8 @@
 //! From the bytes of a `FileDescriptorProto` to a tree. The numbers are those of its fields in `bundled.txt`.
 //!
-//! The tree is the one that Confluent's registry makes: the entries of maps and the bodies of groups stay messages,
-//! so that the indexes of a client's records stay true, and a file with an edition is read as proto2.
+//! The tree is the one that Confluent's registry makes: the entries of maps stay messages, so that the indexes of a
+//! client's records stay true, and a file with an edition is read as proto2. Only groups differ: Confluent's registry
+//! makes plain messages of them, which are encoded in another way.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -16,7 +17,17 @@ use super::tree::{
 use super::wire::{self, Fields, Input, Raw};
 use super::{Result, invalid};
 
-pub(super) fn file(bytes: &[u8]) -> Result<File> {
+const TYPE_GROUP: i32 = 10;
+
+/// The treatment of the groups in messages.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Groups {
+    Keep,
+    /// They become plain messages.
+    Flatten,
+}
+
+pub(super) fn file(bytes: &[u8], groups: Groups) -> Result<File> {
     let fields = Fields::read(bytes)?;
     let syntax = match fields.text(12)?.as_deref() {
         Some("proto2") => Some(Syntax::Proto2),
@@ -25,6 +36,8 @@ pub(super) fn file(bytes: &[u8]) -> Result<File> {
     };
     let is_proto3 = syntax == Some(Syntax::Proto3);
     let has_package = fields.text(2)?.is_some_and(|package| !package.is_empty());
+    let package = if has_package { name(&fields, 2)? } else { String::new() };
+    let scope = if has_package { format!(".{package}") } else { String::new() };
 
     let mut paths =
         fields.all(3).map(|path| wire::text(path).map(Some)).collect::<Result<Vec<_>>>()?;
@@ -38,11 +51,11 @@ pub(super) fn file(bytes: &[u8]) -> Result<File> {
 
     Ok(File {
         syntax,
-        package: if has_package { name(&fields, 2)? } else { String::new() },
+        package,
         imports: paths.into_iter().flatten().collect(),
         public_imports,
         options: option_bytes::read(Owner::File, &fields.merged(8))?,
-        messages: each(&fields, 4, |own| message(own, is_proto3, 1))?,
+        messages: each(&fields, 4, |own| message(own, (is_proto3, groups), &scope, 1))?,
         enums: each(&fields, 5, enumeration)?,
         extends: extends(&fields, 7, is_proto3)?,
         services: each(&fields, 6, service)?,
@@ -83,12 +96,21 @@ fn name(fields: &Fields<'_>, number: i32) -> Result<String> {
     Ok(name)
 }
 
-fn message(fields: &Fields<'_>, is_proto3: bool, depth: usize) -> Result<Arc<Message>> {
+/// `scope` is the full name of the message's parent, with a dot before it.
+fn message(
+    fields: &Fields<'_>,
+    (is_proto3, groups): (bool, Groups),
+    scope: &str,
+    depth: usize,
+) -> Result<Arc<Message>> {
     if depth > NESTING_MAX {
         return invalid(format!("messages are nested more than {NESTING_MAX} deep"));
     }
-    let message = Message {
-        name: name(fields, 1)?,
+    let own_name = name(fields, 1)?;
+    // A longer name is refused later, and must not be copied for each nested message.
+    let scope = format!("{scope:.600}.{own_name:.600}");
+    let mut message = Message {
+        name: own_name,
         options: option_bytes::read(Owner::Message, &fields.merged(7))?,
         reserved: reserved(fields, 9, 1)?,
         fields: each(fields, 2, |own| field(own, is_proto3))?,
@@ -101,14 +123,48 @@ fn message(fields: &Fields<'_>, is_proto3: bool, depth: usize) -> Result<Arc<Mes
             Ok(ExtensionRanges { ranges: vec![range(own, 1)?], options })
         })?,
         extends: extends(fields, 6, is_proto3)?,
-        messages: each(fields, 3, |own| message(own, is_proto3, depth + 1))?,
+        messages: each(fields, 3, |own| message(own, (is_proto3, groups), &scope, depth + 1))?,
         enums: each(fields, 4, enumeration)?,
     };
     let is_lost = |field: &&Field| field.oneof.is_some_and(|index| index >= message.oneofs.len());
     if let Some(field) = message.fields.iter().find(is_lost) {
         return invalid(format!("the oneof of the field '{}' does not exist", field.name));
     }
+    if groups == Groups::Keep && !is_proto3 {
+        let is_group = each(fields, 2, |own| Ok(own.int(5) == Some(TYPE_GROUP)))?;
+        restore_groups(&mut message, &scope, &is_group);
+    }
     Ok(Arc::new(message))
+}
+
+/// Gives the fields that are groups their encoding back. A body that moves into its field is no longer counted by the
+/// indexes of records, so it moves only if no message that a record could name follows it. Other groups get the option
+/// that editions have for them.
+fn restore_groups(message: &mut Message, scope: &str, is_group: &[bool]) {
+    let groups = message.fields.iter_mut().zip(is_group).filter(|(_, is_group)| **is_group);
+    let mut groups: Vec<&mut Field> = groups.map(|(field, _)| field).collect();
+    let places: HashMap<String, usize> =
+        groups.iter().enumerate().map(|(at, field)| (field.kind.text(), at)).collect();
+    let mut entries = Vec::new();
+    while let Some(body) = message.messages.pop() {
+        let field = places.get(&format!("{scope}.{}", body.name)).map(|at| &mut groups[*at]);
+        // A text derives the name of the field from that of the group.
+        let is_capital = body.name.starts_with(|first: char| first.is_ascii_uppercase());
+        match field.filter(|field| is_capital && field.name == body.name.to_ascii_lowercase()) {
+            Some(field) => field.kind = Type::Group(body),
+            None if body.map_key().is_some() => entries.push(body),
+            None => {
+                message.messages.push(body);
+                break;
+            }
+        }
+    }
+    message.messages.extend(entries.into_iter().rev());
+    for field in groups.into_iter().filter(|field| field.group().is_none()) {
+        let encoding = ("message_encoding".to_owned(), Literal::Word("DELIMITED".to_owned()));
+        field.options.retain(|setting| !setting.is("features"));
+        field.options.insert(0, Setting::plain("features", Literal::Map(vec![encoding])));
+    }
 }
 
 fn field(fields: &Fields<'_>, is_proto3: bool) -> Result<Field> {

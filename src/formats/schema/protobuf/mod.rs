@@ -2,7 +2,8 @@
 //!
 //! Read in this order:
 //! 1. `tree`: a file as it was written. `names`: the types of all files of a schema, with `bundled` behind them.
-//! 2. Reading: `cursor`, `outline` and `from_text` around the grammar of `protox-parse`; `from_descriptor`; `check`.
+//! 2. Reading: `cursor`, `outline` and `from_text` around the grammar of `protox-parse`; `from_descriptor`; `check`
+//!    and `check_options`.
 //! 3. Writing: `print`, `normalize`, `to_descriptor`. `option_bytes` reads and writes the options of descriptors.
 //! 4. `compare`: compatibility.
 //! 5. Records: `wire`, `table`, `decode`, `encode`, `time`.
@@ -15,6 +16,7 @@
 
 mod bundled;
 mod check;
+mod check_options;
 mod compare;
 mod cursor;
 mod decode;
@@ -43,6 +45,7 @@ use serde_json::Value;
 
 use super::record_names::Named;
 use super::{Incompatibility, Reference, SchemaError, Strictness};
+use from_descriptor::Groups;
 use names::{Names, Scope};
 use print::Extensions;
 use tree::{File, Message};
@@ -58,8 +61,12 @@ pub(super) struct ProtobufSchema {
     file: Arc<File>,
     /// The references, by the path of their import.
     references: HashMap<String, Arc<File>>,
+    /// The same in the order in which their types were added.
+    ordered: Vec<Arc<File>>,
     names: Names,
     canonical: String,
+    /// The bytes of the descriptor, if it was given as one.
+    descriptor: Option<Vec<u8>>,
 }
 
 impl ProtobufSchema {
@@ -69,7 +76,7 @@ impl ProtobufSchema {
         strictness: Strictness,
     ) -> Result<Self> {
         let file = Arc::new(read(text, strictness)?);
-        let (mut names, mut files) = (Names::new(), HashMap::new());
+        let (mut names, mut files, mut ordered) = (Names::new(), HashMap::new(), Vec::new());
         for Reference { name, text } in references {
             let in_reference = |error: SchemaError| SchemaError {
                 message: format!("in the reference '{name}': {error}"),
@@ -78,11 +85,19 @@ impl ProtobufSchema {
             let text = text.strip_prefix('\u{feff}').unwrap_or(text);
             let file = Arc::new(read(text, Strictness::Lenient).map_err(in_reference)?);
             names.add(&file).map_err(in_reference)?;
+            ordered.push(file.clone());
             files.insert((*name).to_owned(), file);
         }
         names.add(&file)?;
         let canonical = print::file(&file, Extensions::Keep);
-        let schema = Self { file, references: files, names, canonical };
+        let schema = Self {
+            file,
+            references: files,
+            ordered,
+            names,
+            canonical,
+            descriptor: descriptor(text),
+        };
         if strictness == Strictness::Strict {
             check::new_schema(&schema)?;
         }
@@ -94,7 +109,38 @@ impl ProtobufSchema {
     }
 
     pub(super) fn normalized(&self) -> String {
-        print::file(&normalize::file(&self.file, self.package()), Extensions::Keep)
+        print::normalized(&normalize::file(&self.file, self.package()))
+    }
+
+    pub(super) fn is_descriptor(&self) -> bool {
+        self.descriptor.is_some()
+    }
+
+    pub(super) fn former_text(&self, is_normalized: bool) -> Option<String> {
+        let flat = self
+            .descriptor
+            .as_ref()
+            .map(|bytes| read_descriptor(bytes, Groups::Flatten, Strictness::Lenient));
+        let file = flat.transpose().ok()?.map_or_else(|| self.file.clone(), Arc::new);
+        if !is_normalized {
+            return Some(print::former(&file)).filter(|former| *former != self.canonical);
+        }
+        Some(print::former(&self.normal_form(&file)?)).filter(|former| *former != self.normalized())
+    }
+
+    pub(super) fn normalized_descriptor(&self) -> Option<String> {
+        let file = read_descriptor(&to_descriptor::file(self), Groups::Keep, Strictness::Lenient);
+        Some(print::normalized(&self.normal_form(&Arc::new(file.ok()?))?))
+    }
+
+    /// The normal form of another spelling of this schema's file.
+    fn normal_form(&self, file: &Arc<File>) -> Option<File> {
+        if Arc::ptr_eq(file, &self.file) {
+            return Some(normalize::file(file, self.package()));
+        }
+        let mut names = Names::new();
+        self.ordered.iter().chain([file]).try_for_each(|one| names.add(one)).ok()?;
+        Some(normalize::file(file, names.root().child(&file.package)))
     }
 
     pub(super) fn formatted(&self, format: &str) -> String {
@@ -206,21 +252,27 @@ fn named(name: String, messages: &[Arc<Message>]) -> Named {
     Named { name, inner: inner.collect() }
 }
 
-/// Reads a text or a descriptor. A text with a declaration is never base64, because it has a semicolon or a brace.
+/// Reads a text or a descriptor.
 fn read(text: &str, strictness: Strictness) -> Result<File> {
+    let Some(bytes) = descriptor(text) else { return from_text::file(text, strictness) };
+    read_descriptor(&bytes, Groups::Keep, strictness).map_err(|error| SchemaError {
+        message: format!("neither a .proto text nor a valid FileDescriptorProto: {error}"),
+        ..error
+    })
+}
+
+/// The bytes of a text in base64. A text with a declaration is never that, because it has a semicolon or a brace.
+fn descriptor(text: &str) -> Option<Vec<u8>> {
     let is_base64 = |byte: u8| byte.is_ascii_alphanumeric() || b"+/=\r\n".contains(&byte);
     let trimmed = text.trim();
-    if !trimmed.is_empty() && !trimmed.starts_with("//") && trimmed.bytes().all(is_base64) {
-        let digits: String = trimmed.split(['\r', '\n']).collect();
-        if let Ok(bytes) = STANDARD_NO_PAD.decode(digits.trim_end_matches('=')) {
-            let in_descriptor = |error: SchemaError| SchemaError {
-                message: format!("neither a .proto text nor a valid FileDescriptorProto: {error}"),
-                ..error
-            };
-            let file = from_descriptor::file(&bytes).map_err(in_descriptor)?;
-            let text = print::file(&file, Extensions::Keep);
-            return from_text::file(&text, strictness).map_err(in_descriptor);
-        }
+    if trimmed.is_empty() || trimmed.starts_with("//") || !trimmed.bytes().all(is_base64) {
+        return None;
     }
-    from_text::file(text, strictness)
+    let digits: String = trimmed.split(['\r', '\n']).collect();
+    STANDARD_NO_PAD.decode(digits.trim_end_matches('=')).ok()
+}
+
+fn read_descriptor(bytes: &[u8], groups: Groups, strictness: Strictness) -> Result<File> {
+    let file = from_descriptor::file(bytes, groups)?;
+    from_text::file(&print::file(&file, Extensions::Keep), strictness)
 }

@@ -254,7 +254,7 @@ fn literal(scope: Scope<'_>, value: &Literal) -> Literal {
 }
 
 /// A number in decimal digits, without needless ones. None if the word is no number.
-fn number(word: &str) -> Option<String> {
+pub(super) fn number(word: &str) -> Option<String> {
     let (sign, digits) = word.strip_prefix('-').map_or((1, word), |digits| (-1, digits));
     if !digits.starts_with(|first: char| first.is_ascii_digit() || first == '.') {
         return None;

@@ -31,7 +31,7 @@ pub(super) enum Owner {
 
 impl Owner {
     /// The message for its options, and the name of Confluent's extension of it.
-    fn declarations(self) -> (Scope<'static>, Option<&'static str>) {
+    pub(super) fn declarations(self) -> (Scope<'static>, Option<&'static str>) {
         let (message, meta) = match self {
             Self::File => ("FileOptions", Some("confluent.file_meta")),
             Self::Message => ("MessageOptions", Some("confluent.message_meta")),

@@ -38,6 +38,7 @@ pub(super) struct Statement {
     /// The statements `option` in its braces.
     pub(super) inner_options: Vec<Setting>,
     pub(super) strings: Vec<String>,
+    is_oneof: bool,
 }
 
 pub(super) fn read(text: &str, strictness: Strictness) -> Result<Outline> {
@@ -49,9 +50,13 @@ pub(super) fn read(text: &str, strictness: Strictness) -> Result<Outline> {
         outline: Outline::default(),
         blocks: Vec::new(),
     };
+    let is_lenient = strictness == Strictness::Lenient;
     while let Some(byte) = reader.cursor.peek()? {
         let start = reader.cursor.at;
         reader.cursor.count()?;
+        if byte == b'}' && is_lenient && reader.drop_empty_oneof() {
+            continue;
+        }
         if byte == b';' || byte == b'}' {
             reader.keep_sign();
             if byte == b'}' {
@@ -61,6 +66,8 @@ pub(super) fn read(text: &str, strictness: Strictness) -> Result<Outline> {
         }
         match reader.cursor.word()? {
             "option" => reader.option()?,
+            // Some clients print the oneof that a descriptor has for proto3's `optional`, and the label too.
+            "optional" if is_lenient && reader.open_oneof().is_some() => {}
             "edition" if reader.outline.statements.is_empty() => {
                 reader.cursor.at = start;
                 return reader.cursor.fail(
@@ -97,6 +104,22 @@ impl Reader<'_> {
         self.put(start, &text[start..=start]);
     }
 
+    /// The statement of the oneof in whose braces the cursor is.
+    fn open_oneof(&self) -> Option<usize> {
+        self.blocks.last().copied().filter(|block| self.outline.statements[*block].is_oneof)
+    }
+
+    /// At a closing brace, leaves out a oneof without fields, which other registries take. False for any other block.
+    fn drop_empty_oneof(&mut self) -> bool {
+        let is_last = |block: &usize| block + 1 == self.outline.statements.len();
+        let Some(block) = self.open_oneof().filter(is_last) else { return false };
+        self.outline.skeleton.truncate(self.outline.statements[block].start);
+        self.outline.statements.pop();
+        self.blocks.pop();
+        self.cursor.at += 1;
+        true
+    }
+
     fn option(&mut self) -> Result<()> {
         let setting = self.cursor.setting()?;
         match self.blocks.last() {
@@ -109,7 +132,12 @@ impl Reader<'_> {
     /// Reads up to the semicolon or the brace.
     fn statement(&mut self, keyword: &str) -> Result<()> {
         let parent = self.blocks.last().copied();
-        let mut statement = Statement { start: self.cursor.at, parent, ..Statement::default() };
+        let mut statement = Statement {
+            start: self.cursor.at,
+            parent,
+            is_oneof: keyword == "oneof",
+            ..Statement::default()
+        };
         let (mut bytes, mut commas, mut may_have_options) = (0, 0, false);
         loop {
             let next = self.cursor.peek()?;

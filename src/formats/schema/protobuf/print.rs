@@ -1,4 +1,7 @@
 //! From a tree to the text that Confluent's registry stores. Every blank counts, since ids are found by its hash.
+//!
+//! It differs where `protoc` refuses Confluent's text: a default of bytes has quotes, NUL is escaped, and a normalised
+//! enum of proto3 begins with 0.
 
 use std::sync::Arc;
 
@@ -15,8 +18,35 @@ pub(super) enum Extensions {
     Ignore,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Spelling {
+    Valid,
+    /// The same, and each enum begins with its constant 0.
+    ZeroFirst,
+    /// Exactly Confluent's.
+    Former,
+}
+
 pub(super) fn file(file: &File, extensions: Extensions) -> String {
-    let mut printer = Printer { out: String::new(), depth: 0, extensions };
+    spelled(file, extensions, Spelling::Valid)
+}
+
+/// The text of a normal form, whose constants are sorted.
+pub(super) fn normalized(file: &File) -> String {
+    spelled(
+        file,
+        Extensions::Keep,
+        if file.is_proto3() { Spelling::ZeroFirst } else { Spelling::Valid },
+    )
+}
+
+/// The text without the differences from Confluent's.
+pub(super) fn former(file: &File) -> String {
+    spelled(file, Extensions::Keep, Spelling::Former)
+}
+
+fn spelled(file: &File, extensions: Extensions, spelling: Spelling) -> String {
+    let mut printer = Printer { out: String::new(), depth: 0, extensions, spelling };
     if let Some(syntax) = file.syntax {
         printer.put(&format!("syntax = \"{}\";\n", syntax.name()));
     }
@@ -41,6 +71,7 @@ struct Printer {
     out: String,
     depth: usize,
     extensions: Extensions,
+    spelling: Spelling,
 }
 
 impl Printer {
@@ -178,6 +209,10 @@ impl Printer {
 
     fn enumeration(&mut self, declared: &Enum) {
         let Enum { name, options, reserved, constants } = declared;
+        let mut constants: Vec<_> = constants.iter().collect();
+        if self.spelling == Spelling::ZeroFirst {
+            constants.sort_by_key(|constant| constant.number != 0);
+        }
         self.put(&format!("enum {name} {{"));
         if !options.is_empty() || !reserved.is_empty() || !constants.is_empty() {
             self.put("\n");
@@ -254,10 +289,13 @@ impl Printer {
     fn literal(&mut self, value: &Literal) {
         match value {
             Literal::Word(word) => self.put(word),
-            Literal::Text(text) => self.put(&quoted(text)),
+            Literal::Text(text) if self.spelling == Spelling::Former => self.put(&quoted(text)),
+            Literal::Text(text) => self.put(&quoted(text).replace('\0', "\\000")),
             // Confluent's registry prints such a default without quotes, which reads back only if it is a word.
             Literal::Bytes(bytes)
-                if !bytes.is_empty() && bytes.iter().copied().all(is_word_byte) =>
+                if self.spelling == Spelling::Former
+                    && !bytes.is_empty()
+                    && bytes.iter().copied().all(is_word_byte) =>
             {
                 self.put(&escaped_bytes(bytes));
             }

@@ -125,7 +125,7 @@ impl Column {
 }
 
 /// Whether options from a descriptor with an edition ask to write messages as groups.
-fn is_delimited(options: &[Setting]) -> Option<bool> {
+pub(super) fn is_delimited(options: &[Setting]) -> Option<bool> {
     let encoding =
         option(options, "features")?.get("message_encoding").and_then(Literal::as_str)?;
     Some(encoding == "DELIMITED")

@@ -4,6 +4,7 @@ use std::collections::HashSet;
 
 use super::names::{Kind, Scope};
 use super::option_bytes::{self, Owner};
+use super::table::is_delimited;
 use super::tree::{
     Enum, Extend, Field, Label, Literal, Message, Range, Reserved, Service, Setting, Type, option,
     word,
@@ -56,7 +57,10 @@ impl Out {
 
 pub(super) fn file(schema: &ProtobufSchema) -> Vec<u8> {
     let (file, scope) = (&schema.file, schema.package());
-    let writer = Writer { is_proto3: file.is_proto3() };
+    let writer = Writer {
+        is_proto3: file.is_proto3(),
+        has_groups: is_delimited(&file.options).unwrap_or(false),
+    };
     let mut out = Out::named(FILE_NAME);
     if !file.package.is_empty() {
         out.text(2, &file.package);
@@ -94,6 +98,8 @@ fn extension_fields(extends: &[Extend]) -> impl Iterator<Item = &Field> {
 #[derive(Clone, Copy)]
 struct Writer {
     is_proto3: bool,
+    /// Whether the file's options make groups of all fields with a message.
+    has_groups: bool,
 }
 
 impl Writer {
@@ -153,6 +159,14 @@ impl Writer {
         self.is_proto3 && field.label == Some(Label::Optional)
     }
 
+    /// Whether options ask to encode a field with a message as a group.
+    fn is_group(self, scope: Scope<'_>, field: &Field) -> bool {
+        !self.is_proto3
+            && is_delimited(&field.options).unwrap_or(self.has_groups)
+            && scope.shape(field).key.is_none()
+            && scope.map_entry().is_none()
+    }
+
     fn field(self, scope: Scope<'_>, field: &Field) -> Out {
         let mut out = Out::named(&field.name);
         out.int(3, field.number);
@@ -166,6 +180,9 @@ impl Writer {
             (_, Kind::Scalar(scalar)) => (scalar as i32, None),
             (_, Kind::Enum(id)) => (TYPE_ENUM, Some(full_name(id))),
             (Type::Group(_), Kind::Message(id)) => (TYPE_GROUP, Some(full_name(id))),
+            (_, Kind::Message(id)) if self.is_group(scope, field) => {
+                (TYPE_GROUP, Some(full_name(id)))
+            }
             (_, Kind::Message(id)) => (TYPE_MESSAGE, Some(full_name(id))),
             (written, Kind::Unknown) => (TYPE_MESSAGE, Some(written.text())),
         };
@@ -196,7 +213,7 @@ impl Writer {
         {
             let (name, options) = (name.to_owned(), Vec::new());
             let part = Field { label: None, kind, name, number, oneof: None, options };
-            out.message(2, &self.field(scope, &part));
+            out.message(2, &Self { has_groups: false, ..self }.field(scope, &part));
         }
         let mark = Setting::plain("map_entry", Literal::Word("true".to_owned()));
         out.options(7, Owner::Message, scope, &[mark]);

@@ -7,7 +7,7 @@ use crate::registry::fault::Fault;
 use crate::registry::json::{self, Object};
 use crate::registry::names::{self, GLOBAL};
 use crate::registry::records::{Key, value_of};
-use crate::registry::settings::{Mode, Settings};
+use crate::registry::settings::{Mode, Settings, unknown};
 
 pub(super) fn route(call: &mut Call<'_>, kind: &str, name: &str) -> Result<Value, Fault> {
     let (method, owner) = (call.request.method.as_str(), call.target.name(name));
@@ -43,7 +43,14 @@ fn own_settings(call: &Call<'_>, owner: &str) -> Option<Value> {
 
 fn change_settings(call: &mut Call<'_>, owner: String) -> Result<Value, Fault> {
     let mut settings = call.state.own_settings(&owner).cloned().unwrap_or_default();
-    settings.change(&call.body()?)?;
+    let body = call.body()?;
+    settings.change(&body)?;
+    if body.contains_key("alias")
+        && settings.text("alias").is_some()
+        && names::split(&owner).1.is_empty()
+    {
+        return Err(Fault::new(422, "Only a subject can have an alias"));
+    }
     names::check(&owner, false)?;
     call.check_writable(&owner)?;
     // The alias would take the subject's producers, and the validation of its topic, to the other subject.
@@ -64,7 +71,12 @@ fn delete_settings(call: &mut Call<'_>, owner: String) -> Result<Value, Fault> {
 
 fn change_mode(call: &mut Call<'_>, owner: String) -> Result<Value, Fault> {
     names::check(&owner, false)?;
-    let Some(name) = json::text(&call.body()?, "mode")? else {
+    let body = call.body()?;
+    // A misspelt field would remove the mode.
+    if let Some((name, _)) = body.iter().find(|(name, value)| *name != "mode" && !value.is_null()) {
+        return Err(unknown(name));
+    }
+    let Some(name) = json::text(&body, "mode")? else {
         call.write(&Key::Mode(owner), None);
         return Ok(json!({}));
     };

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use super::registering::IMPORTED_ID_MAX;
 use super::{Call, Need};
+use crate::catalog::escaped;
 use crate::registry::content::Version;
 use crate::registry::fault::Fault;
 use crate::registry::records::{self, Key, version_value};
@@ -38,16 +39,42 @@ fn lacks(state: &State, version: &Version) -> Result<bool, String> {
     }
 }
 
+/// The request that makes `name` an alias of `subject` in `state`, unless it is one.
+fn copy_alias(state: &State, name: &str, subject: &str) -> Result<Option<Request>, String> {
+    let meant = state.unaliased(name.to_owned());
+    if meant == subject {
+        return Ok(None);
+    }
+    if meant != name {
+        return Err(format!("Conflict: it is an alias of '{meant}' here, not of '{subject}'"));
+    }
+    let (context, bare) = names::split(subject);
+    // The source may have versions that its alias hides, but here they may be in use.
+    if state.has_subject(name, false) {
+        return Err(format!(
+            "Conflict: it is an alias of '{subject}' at the source, and has versions here"
+        ));
+    }
+    let body = json!({"alias": format!(":{context}:{bare}")}).to_string().into_bytes();
+    Ok(Some(Request::new("PUT", &format!("/config/{}", escaped(name)), body)))
+}
+
 impl State {
     /// The subject of each version, with the request that stores it in `other` unless it is there, or with the reason
-    /// why it cannot be. Older ids come first, since newer schemas refer to them.
+    /// why it cannot be. Older ids come first, since newer schemas refer to them. Aliases into another context
+    /// come last.
     pub fn copies_for<'a>(
         &'a self,
         other: &'a Self,
     ) -> impl Iterator<Item = (&'a str, Result<Option<Request>, String>)> {
         let mut all: Vec<_> = self.all().collect();
         all.sort_by_key(|version| version.id);
-        all.into_iter().map(move |version| (&*version.subject, self.copy_for(other, version)))
+        let versions =
+            all.into_iter().map(move |version| (&*version.subject, self.copy_for(other, version)));
+        // Such an alias decides in which context the ids in a topic's records count.
+        let aliases =
+            self.aliases().filter(|(name, to)| names::context_of(name) != names::context_of(to));
+        versions.chain(aliases.map(move |(name, to)| (name, copy_alias(other, name, &to))))
     }
 
     fn copy_for(&self, other: &Self, version: &Version) -> Result<Option<Request>, String> {

@@ -24,20 +24,42 @@ fn readable<'a>(
     Ok(version)
 }
 
+/// The subject that the parameter `subject` means.
+fn asked_subject(call: &Call<'_>) -> String {
+    call.state.unaliased(call.target.name(call.target.value("subject").unwrap_or_default()))
+}
+
+/// The version of `subject` among `holders`; for a subject without a context else that of its name in another one. The
+/// rights of the sender do not count here: they must not decide which schema an id means.
+fn of_subject<'a>(holders: &'a [Arc<Version>], subject: &str) -> Option<&'a Arc<Version>> {
+    let is_open = !subject.is_empty() && names::context_of(subject) == names::DEFAULT;
+    holders.iter().rfind(|version| *version.subject == *subject).or_else(|| {
+        let namesake =
+            holders.iter().find(|one| is_open && names::split(&one.subject).1 == subject)?;
+        holders.iter().rfind(|version| version.subject == namesake.subject)
+    })
+}
+
+/// `own`, and after it the holders that certainly have the same schema. References count by context too.
+fn with_equals<'a>(
+    own: &'a Arc<Version>,
+    holders: &'a [Arc<Version>],
+) -> impl Iterator<Item = &'a Arc<Version>> + Clone {
+    let is_equal = move |other: &&Arc<Version>| {
+        other.context() == own.context()
+            || other.content == own.content && own.content.references.is_empty()
+    };
+    [own].into_iter().chain(holders.iter().filter(is_equal))
+}
+
 /// A version with this id. Ids count by context, so the parameter `subject` decides between them.
 pub(super) fn find_id<'a>(call: &Call<'a>, id: &str) -> Result<&'a Arc<Version>, Fault> {
     let holders =
         call.state.with_id(id.parse().map_err(|_| Fault::new(404, "HTTP 404 Not Found"))?);
-    let subject = call.target.name(call.target.value("subject").unwrap_or_default());
-    let subject = call.state.unaliased(subject);
+    let subject = asked_subject(call);
     let (context, bare) = names::split(&subject);
-    if !bare.is_empty() {
-        for subject in call.in_all_contexts(&subject) {
-            let own = holders.iter().rfind(|version| *version.subject == *subject);
-            if let Some(own) = own.filter(|_| call.rights.sees(&subject)) {
-                return readable(call, [own].into_iter(), id);
-            }
-        }
+    if let Some(own) = of_subject(holders, &subject) {
+        return readable(call, with_equals(own, holders), id);
     }
     // A consumer knows only the topic, and the strategy of the producer may have chosen another subject.
     let holders = holders.iter().filter(|one| one.context() == context);
@@ -63,7 +85,10 @@ pub(super) fn text_by_id(call: &Call<'_>, id: &str) -> Result<String, Fault> {
 pub(super) fn by_guid(call: &Call<'_>, guid: &str) -> Result<Value, Fault> {
     let holders = read_guid(guid).map_or(&[][..], |guid| call.state.with_guid(&guid));
     let in_default = holders.iter().filter(|one| one.context() == names::DEFAULT);
-    let version = readable(call, in_default.chain(holders), guid)?;
+    let version = match of_subject(holders, &asked_subject(call)) {
+        Some(own) => readable(call, with_equals(own, holders), guid)?,
+        None => readable(call, in_default.chain(holders), guid)?,
+    };
     call.show(version, &[]).map(Value::Object)
 }
 

@@ -59,10 +59,8 @@ fn lenient(call: &Call<'_>, settings: &Settings) -> Terms {
 
 /// The terms for a schema that may become a version.
 fn strict(call: &Call<'_>, settings: &Settings) -> Terms {
-    let strictness = match settings.flag("validateNames") {
-        Some(false) => Strictness::Lenient,
-        _ => Strictness::Strict,
-    };
+    let strictness =
+        if settings.validate_new_schemas() { Strictness::Strict } else { Strictness::Lenient };
     Terms { strictness, is_new: true, ..lenient(call, settings) }
 }
 
@@ -149,7 +147,9 @@ pub(super) fn register(call: &mut Call<'_>, name: &str) -> Result<Value, Fault> 
     let (state, subject) = (call.state, call.subject(name, Need::Write)?);
     names::check(&subject, true)?;
     let (sent, settings) = (Sent::read(call, &subject)?, call.settings(&subject));
-    sent.content.rules.iter().try_for_each(|rules| rules.check())?;
+    if settings.flag("validateRules") != Some(false) {
+        sent.content.rules.iter().try_for_each(|rules| rules.check())?;
+    }
     let newest =
         state.live(&subject).rev().take(if sent.number == LATEST { 1 } else { usize::MAX });
     let known: Vec<_> = newest.filter(|version| sent.accepts(version)).collect();
@@ -197,7 +197,8 @@ fn check_mode(call: &Call<'_>, subject: &str, sent: &Sent) -> Result<Mode, Fault
 fn draft(call: &Call<'_>, subject: &str, sent: &Sent, settings: &Settings) -> Result<Draft, Fault> {
     let (state, mut content) = (call.state, sent.content.clone());
     if state.mode_in_effect(subject).imports() {
-        return Draft::new(state, subject, content, lenient(call, settings));
+        let draft = Draft::new(state, subject, content, lenient(call, settings))?;
+        return Ok(draft.keeping(&sent.content.text));
     }
     let latest = state.version(subject, LATEST, false).map(|version| &*version.content);
     if let Some(latest) = latest.filter(|_| content.text.trim().is_empty()) {

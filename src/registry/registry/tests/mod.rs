@@ -1,8 +1,10 @@
 //! Tests of the registry by its requests, over a topic in memory.
 
+mod contexts;
 mod copies;
 mod limits;
 mod routes;
+mod spellings;
 mod topics;
 mod validation;
 

@@ -18,7 +18,7 @@ function meant(piece, as) {
 /** The schema of a piece, or why its bytes, which begin like an id, cannot be decoded. */
 function origin({ schema }) {
   if (schema?.error) return ` · not decoded: ${schema.error}`;
-  return schema && [" · ", link(`schema ${schema.id}`, "schemas", "", schema.id)];
+  return schema && [" · ", link(`schema ${schema.id}`, "schemas", "", schema.id, ...(schema.subject ? [schema.subject] : []))];
 }
 
 function whole(topic, { partition, offset }) {

@@ -24,8 +24,8 @@ async function list() {
 }
 
 /** The versions that have the schema of a record. */
-async function owners(id) {
-  const { versions } = await call("schema-owners", { id });
+async function owners(id, subject) {
+  const { versions } = await call("schema-owners", { id, subject });
   const columns = [
     { title: "Subject", value: (one) => one.subject, show: (one) => link(one.subject, "schemas", one.subject, "versions", one.version) },
     { title: "Version", value: (one) => one.version, number: true },
@@ -133,9 +133,9 @@ async function one(subject, tab, number) {
   ].flat();
 }
 
-/** The address is `SUBJECT/TAB/VERSION`, or an empty subject and the id of a schema. */
+/** The address is `SUBJECT/TAB/VERSION`, or an empty subject and the id of a schema, with a subject of its context. */
 export async function show(main, [subject, tab, number]) {
-  const place = later(() => (subject ? one(subject, tab ?? "versions", number) : tab ? owners(tab) : list()));
+  const place = later(() => (subject ? one(subject, tab ?? "versions", number) : tab ? owners(tab, number) : list()));
   main.append(h("h1", {}, subject || (tab ? `Schema ${tab}` : "Schemas")), subject ? place : panel("", place));
   return place.ready;
 }

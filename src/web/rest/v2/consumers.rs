@@ -96,6 +96,7 @@ fn key(call: &Call<'_>, group: &str, name: &str) -> Key {
 
 /// The settings of a new instance. Clients send numbers and booleans with quotes and without.
 #[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Creation<'a> {
     id: Option<String>,
     name: Option<String>,

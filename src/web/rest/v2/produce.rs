@@ -17,6 +17,7 @@ use crate::rest::room::Few;
 use crate::types::{Millis, PartitionId};
 
 #[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Request {
     records: Few<Record>,
     key_schema: Option<String>,

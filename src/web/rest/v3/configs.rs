@@ -67,12 +67,14 @@ impl Owner<'_> {
 }
 
 #[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Changes {
     data: Few<Change>,
     validate_only: Option<bool>,
 }
 
 #[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Change {
     name: String,
     value: Option<String>,
@@ -80,6 +82,7 @@ struct Change {
 }
 
 #[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
 struct NewValue {
     value: String,
 }

@@ -57,6 +57,7 @@ struct Record {
 }
 
 #[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Header {
     name: String,
     value: Option<String>,

@@ -172,6 +172,7 @@ async fn spread(cluster: &mut Cluster, name: &str, is_done: impl Fn(usize) -> bo
 }
 
 #[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Creation {
     topic_name: String,
     partitions_count: Option<i32>,
@@ -182,6 +183,7 @@ struct Creation {
 }
 
 #[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Setting {
     name: String,
     value: Option<String>,
@@ -237,6 +239,7 @@ async fn create(call: &Call<'_>) -> Result<Answer, Failure> {
 }
 
 #[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
 struct Extension {
     partitions_count: i32,
 }

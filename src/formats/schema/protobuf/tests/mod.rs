@@ -5,6 +5,7 @@ mod descriptors;
 mod hostile;
 mod records;
 mod texts;
+mod validity;
 mod vectors;
 
 use crate::schema::{Format, Reference, Schema, SchemaError, Strictness};

@@ -74,7 +74,7 @@ fn the_normalised_text_is_sorted_and_has_full_names() {
         "  map<string, .shop.v1.Order.Line> by_name = 3;\n  repeated .shop.v1.Order.Line lines = 4;",
         "[(confluent.field_meta) = {\n      tags: [\n        \"PII\",\n        \"CARD\"\n      ]\n    }];",
         "int64 serial = 2;\n      string sku = 3;",
-        "  LOST = -1 [deprecated = true];\n  NEW = 0;\n  OPEN = 0;\n  SENT = 2;",
+        "  NEW = 0;\n  OPEN = 0;\n  LOST = -1 [deprecated = true];\n  SENT = 2;",
         "rpc Find (.shop.v1.Receipt) returns (.shop.v1.Order);",
     ] {
         assert!(text.contains(part), "{part} is not in {text}");
@@ -98,7 +98,7 @@ fn options_keep_their_spelling_until_they_are_normalised() {
         "a: {\n      },\n      b: [\n        1.5,",
         r#""a\377""#,
         "= 0.0001]",
-        "= word]",
+        "= \"word\"]",
     ] {
         assert!(normal.contains(part), "{part} is not in {normal}");
     }

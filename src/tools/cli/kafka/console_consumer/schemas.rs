@@ -84,16 +84,18 @@ impl Decoding {
         let (mut ids, mut seen) = (Vec::new(), HashSet::new());
         // The printing meets a damaged chunk too, and reports it.
         let _ = records.each(|_, record, _| {
-            let parts = self.parts.iter().filter_map(|part| framed(record, *part));
-            let frames = parts.filter_map(|(header, data)| Frame::read(header, data).ok());
-            ids.extend(frames.map(|frame| frame.id).filter(|id| seen.insert(*id)));
+            let named = self.parts.iter().filter_map(|part| {
+                let (header, data) = framed(record, *part)?;
+                Some((*part, Frame::read(header, data).ok()?.id))
+            });
+            ids.extend(named.filter(|named| seen.insert(*named)));
             max = max.saturating_sub(1);
             if max == 0 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
         let mut readers = self.readers.take();
         readers.forget_failures();
-        for id in ids {
-            match readers.learn(&self.catalog, id).await {
+        for (part, id) in ids {
+            match readers.learn(&self.catalog, (&records.place().topic, part), id).await {
                 Ok(()) => {}
                 Err(Refusal { status: 404 | 422, .. }) if skips => {}
                 Err(Refusal { status: 404 | 422, .. }) => break,
@@ -112,7 +114,9 @@ impl Decoding {
         null: &[u8],
         out: &mut Vec<u8>,
     ) -> Result<(), Exception> {
-        let decode = |(header, data)| self.readers.borrow().decode(header, data, Style::Exact);
+        let decode = |(header, data)| {
+            self.readers.borrow().decode((message.topic, part), header, data, Style::Exact)
+        };
         let decoded = framed(&message.record, part).map(decode).transpose().map_err(|why| {
             let Message { topic, partition, record, .. } = message;
             let (part, offset) = (part.name(), record.offset);

@@ -185,8 +185,9 @@ impl Wish<'_> {
                 }
                 (Some(id), _) if !registers => Choice::Id(id),
                 (Some(id), _) => {
+                    let subject = self.part.subject(self.topic);
                     let mut described =
-                        catalog.described(SchemaId::Id(id), "").await.map_err(failed)?;
+                        catalog.described(SchemaId::Id(id), &subject).await.map_err(failed)?;
                     let content = ["schema", "schemaType", "references", "metadata", "ruleSet"];
                     if let Some(fields) = described.as_object_mut() {
                         fields.retain(|name, _| content.contains(&name.as_str()));

@@ -9,6 +9,7 @@ use serde_json::{Map, Value, json};
 
 use super::{Outcome, Run, optional, plain, read};
 use crate::catalog::{Refusal, Source as _, escaped, referred_subject};
+use crate::cli::complain;
 use crate::cli::own::command::{Failure, counted};
 
 /// The number of the file's layout.
@@ -191,7 +192,7 @@ impl Run<'_> {
         missing
             .retain(|one| there.get(&one.key()).is_none_or(|other| other.content != one.content));
         if there.is_empty() {
-            self.put("/config", &for_request(&export.config)).await?;
+            self.configure("/config", &export.config).await?;
         }
         let mut modes = BTreeMap::new();
         let added = self.add(&missing, &hidden, &mut modes).await;
@@ -205,6 +206,20 @@ impl Run<'_> {
 
     async fn put(&self, target: &str, body: &Value) -> Result<(), Refusal> {
         self.catalog.source.call("PUT", target, Some(body)).await.map(drop)
+    }
+
+    /// Sets exported settings. If the registry refuses those that only some registries have, it gets the others.
+    async fn configure(&self, path: &str, config: &Value) -> Result<(), Refusal> {
+        let mut body = for_request(config);
+        loop {
+            let Err(refusal) = self.put(path, &body).await else { return Ok(()) };
+            let unknown = refusal.message.strip_prefix("This registry has no setting '");
+            let name = unknown.and_then(|rest| rest.strip_suffix('\''));
+            if name.and_then(|name| body.as_object_mut()?.remove(name)).is_none() {
+                return Err(refusal);
+            }
+            complain(&format!("{path}: {refusal}, so it is left out\n"));
+        }
     }
 
     /// Registers versions and hides the deleted ones. `modes` gets the former mode of each subject that it changes.
@@ -267,9 +282,7 @@ impl Run<'_> {
             let path = format!("/config/{}", escaped(name));
             // A subject that is read-only since an earlier run would refuse even the same settings.
             if optional(self.get(&path).await)?.as_ref() != Some(config) {
-                self.put(&path, &for_request(config))
-                    .await
-                    .map_err(|refusal| about(name, refusal))?;
+                self.configure(&path, config).await.map_err(|refusal| about(name, refusal))?;
             }
         }
         for (name, mode) in export.modes.iter().filter(|_| is_whole) {

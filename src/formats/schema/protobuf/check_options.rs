@@ -1,0 +1,162 @@
+//! Checks the options of a new schema as `protoc` does: their names, the types of their values, and where they apply.
+//!
+//! A custom option that no reference declares passes, as in Confluent's registry.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use super::names::{Kind, Scope};
+use super::option_bytes::Owner;
+use super::tree::{Enum, Extend, Field, File, Literal, Message, Scalar, Setting, option, word};
+use super::{Result, invalid, normalize};
+
+/// Options that only some releases of `descriptor.proto` have.
+const OF_OTHER_RELEASES: [&str; 2] =
+    ["php_generic_services", "deprecated_legacy_json_field_conflicts"];
+
+pub(super) fn file(file: &File, package: Scope<'_>) -> Result<()> {
+    options(Owner::File, package, &file.options)?;
+    for service in &file.services {
+        options(Owner::Service, package, &service.options)?;
+        for method in &service.methods {
+            options(Owner::Method, package, &method.options)?;
+        }
+    }
+    Check { is_proto3: file.is_proto3() }.all(package, &file.messages, &file.enums, &file.extends)
+}
+
+#[derive(Clone, Copy)]
+struct Check {
+    is_proto3: bool,
+}
+
+impl Check {
+    fn all(
+        self,
+        scope: Scope<'_>,
+        messages: &[Arc<Message>],
+        enums: &[Arc<Enum>],
+        extends: &[Extend],
+    ) -> Result<()> {
+        for declared in enums {
+            options(Owner::Enum, scope, &declared.options)?;
+            for constant in &declared.constants {
+                options(Owner::Constant, scope, &constant.options)?;
+            }
+        }
+        for field in extends.iter().flat_map(|extend| &extend.fields) {
+            self.field(scope, field)?;
+        }
+        messages.iter().try_for_each(|message| self.message(scope.child(&message.name), message))
+    }
+
+    fn message(self, scope: Scope<'_>, message: &Message) -> Result<()> {
+        options(Owner::Message, scope, &message.options)?;
+        for oneof in &message.oneofs {
+            options(Owner::Oneof, scope, &oneof.options)?;
+        }
+        for statement in &message.extension_ranges {
+            options(Owner::ExtensionRange, scope, &statement.options)?;
+        }
+        message.fields.iter().try_for_each(|field| self.field(scope, field))?;
+        self.all(scope, &message.messages, &message.enums, &message.extends)
+    }
+
+    fn field(self, scope: Scope<'_>, field: &Field) -> Result<()> {
+        let own = field.options.iter().filter(|it| !it.is("default") && !it.is("json_name"));
+        options(Owner::Field, scope, own)?;
+        let (name, kind) = (&field.name, scope.kind(&field.kind));
+        let can_be_packed =
+            field.is_repeated() && scope.shape(field).key.is_none() && kind.can_be_packed();
+        if word(&field.options, "packed") == Some("true") && !can_be_packed {
+            return invalid(format!(
+                "the field '{name}' cannot be packed: only repeated numbers can"
+            ));
+        }
+        if let Some(default) = option(&field.options, "default") {
+            if self.is_proto3 || field.is_repeated() || matches!(kind, Kind::Message(_)) {
+                return invalid(format!(
+                    "the field '{name}' cannot have a default: only single scalars and enums of proto2 can"
+                ));
+            }
+            if let Some(wanted) = misfit(scope, kind, default) {
+                return invalid(format!("the default of the field '{name}' must be {wanted}"));
+            }
+        }
+        field.group().map_or(Ok(()), |body| self.message(scope.child(&body.name), body))
+    }
+}
+
+fn options<'a>(
+    owner: Owner,
+    scope: Scope<'_>,
+    settings: impl IntoIterator<Item = &'a Setting>,
+) -> Result<()> {
+    let mut seen = HashSet::new();
+    for Setting { name, is_extension, path, value } in settings {
+        let (kind, is_repeated) = if *is_extension {
+            let found = scope.resolve_extension(name).filter(|_| path.is_empty());
+            let Some((found, field)) = found.and_then(|it| Some((it, it.extension()?))) else {
+                continue;
+            };
+            (found.kind(&field.kind), field.is_repeated())
+        } else {
+            let first = name.split('.').next().unwrap_or_default();
+            let column = owner.declarations().0.table().column_named(first);
+            match column.filter(|column| column.name == first) {
+                None if OF_OTHER_RELEASES.contains(&first) => continue,
+                None => {
+                    return invalid(format!(
+                        "the option '{first:.100}' is unknown here: a custom option stands in parentheses"
+                    ));
+                }
+                // The value is that of a field of the option.
+                Some(column) if first != name && matches!(column.kind, Kind::Message(_)) => {
+                    continue;
+                }
+                Some(column) => (column.kind, column.is_repeated),
+            }
+        };
+        if let Some(wanted) = value.elements().iter().find_map(|one| misfit(scope, kind, one)) {
+            return invalid(format!("the value of the option '{name}' must be {wanted}"));
+        }
+        let is_single = !is_repeated && !matches!(kind, Kind::Message(_) | Kind::Unknown);
+        if is_single && (value.elements().len() != 1 || !seen.insert((name, is_extension))) {
+            return invalid(format!("the option '{name}' must have one value"));
+        }
+    }
+    Ok(())
+}
+
+/// The kind of value that is needed, if `value` is not of that kind.
+fn misfit(scope: Scope<'_>, kind: Kind, value: &Literal) -> Option<&'static str> {
+    let word = if let Literal::Word(word) = value { word.as_str() } else { "" };
+    let whole = |min: i128, max: i128| {
+        let number = normalize::number(word).and_then(|digits| digits.parse::<i128>().ok());
+        (
+            number.is_some_and(|number| (min..=max).contains(&number)),
+            "a whole number in the range of its type",
+        )
+    };
+    let (fits, wanted) = match kind {
+        Kind::Scalar(Scalar::String | Scalar::Bytes) => {
+            (matches!(value, Literal::Text(_) | Literal::Bytes(_)), "a string in quotes")
+        }
+        Kind::Scalar(Scalar::Bool) => (matches!(word, "true" | "false"), "true or false"),
+        Kind::Scalar(Scalar::Float | Scalar::Double) => {
+            (normalize::number(word).is_some() || word.parse::<f64>().is_ok(), "a number")
+        }
+        Kind::Scalar(Scalar::Int32 | Scalar::Sint32 | Scalar::Sfixed32) => {
+            whole(i32::MIN.into(), i32::MAX.into())
+        }
+        Kind::Scalar(Scalar::Int64 | Scalar::Sint64 | Scalar::Sfixed64) => {
+            whole(i64::MIN.into(), i64::MAX.into())
+        }
+        Kind::Scalar(Scalar::Uint32 | Scalar::Fixed32) => whole(0, u32::MAX.into()),
+        Kind::Scalar(Scalar::Uint64 | Scalar::Fixed64) => whole(0, u64::MAX.into()),
+        Kind::Enum(id) => (scope.at(id).constant_number(word).is_some(), "a constant of its enum"),
+        Kind::Message(_) => (matches!(value, Literal::Map(_)), "a message in braces"),
+        Kind::Unknown => return None,
+    };
+    (!fits).then_some(wanted)
+}
