@@ -15,6 +15,7 @@ use crate::config::{Config, Sources};
 use crate::console::gate;
 use crate::error::Error;
 use crate::node;
+use crate::types::Address;
 
 const DEV: Program =
     Program { name: "vltava dev", help: include_str!("usage/dev.txt"), commands: &[] };
@@ -182,7 +183,7 @@ pub(super) fn registry_port(port: u16, console: u16, overrides: &[String]) -> u1
 
 /// Keeps the port of the console's address for the next start with `dir`.
 pub(super) fn remember_console(url: &str, dir: &Path) {
-    if let Some(port) = url.rsplit(':').next().and_then(|port| port.parse::<u16>().ok()) {
+    if let Some(port) = Address::of_http(url).map(|address| address.port) {
         // Without the file the next start takes another port.
         let _ = std::fs::write(dir.join(CONSOLE_PORT_FILE), format!("{port}\n"));
     }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::{complain, say};
 use crate::config::Sources;
 use crate::http::{Endpoint, Message, Response, Url};
+use crate::types::{Address, host_port};
 
 pub(super) const USAGE: &str = "\
 usage: vltava status [--address HOST:PORT | --config FILE] [--json]
@@ -103,13 +104,13 @@ fn address(options: &Options) -> Result<String, String> {
 /// An address to connect to for one to listen on: every address of a machine is reached by its own.
 fn reachable(listener: &str) -> Result<String, String> {
     let unclear = || format!("{listener} is no address: it must be host:port");
-    let (host, port) = listener.trim().rsplit_once(':').ok_or_else(unclear)?;
-    match port.parse::<u16>().map_err(|_| unclear())? {
+    let Address { host, port, .. } = Address::of_http(listener).ok_or_else(unclear)?;
+    match port {
         0 => Err("port 0 is another one at each start: the log of the node has it".to_owned()),
         port => match host {
             "" | "0.0.0.0" => Ok(format!("127.0.0.1:{port}")),
-            "[::]" => Ok(format!("[::1]:{port}")),
-            host => Ok(format!("{host}:{port}")),
+            "::" => Ok(format!("[::1]:{port}")),
+            host => Ok(host_port(host, port)),
         },
     }
 }

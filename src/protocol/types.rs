@@ -1,4 +1,6 @@
-//! Identifiers and the few values that all modules share. No behaviour.
+//! Identifiers and the few values that all modules share. `address` reads addresses and lists.
+
+mod address;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -6,6 +8,10 @@ use std::str::FromStr;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+
+pub use address::{
+    Address, BadAddress, host_port, list_entries, list_items, split_authority, without_brackets,
+};
 
 /// A node of the cluster, whatever its roles (`node.id`).
 pub type NodeId = i32;
@@ -37,11 +43,6 @@ pub const REMOTE_LOG_TOPIC: &str = "__remote_log_metadata";
 /// Whether `topic` is one of those that clients may not write to.
 pub fn is_internal_topic(topic: &str) -> bool {
     matches!(topic, OFFSETS_TOPIC | TRANSACTION_TOPIC | SHARE_TOPIC)
-}
-
-/// `host:port`, with brackets around an IPv6 address, as configurations and URLs have it.
-pub fn host_port(host: &str, port: impl fmt::Display) -> String {
-    if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
 /// Kafka's uuid: 16 bytes, written as 22 characters of URL-safe base64.

@@ -7,7 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use super::Findings;
 use super::machine::Machine;
 use crate::config::Config;
-use crate::types::host_port;
+use crate::types::{host_port, without_brackets};
 
 /// Tries every port that the node will listen on.
 pub(super) fn ports(config: &Config, machine: &dyn Machine, findings: &mut Findings) {
@@ -84,7 +84,7 @@ fn refusal(machine: &dyn Machine, host: &str, port: u16) -> Option<(String, Stri
 
 /// Whether a name or an address leads back to the machine that uses it.
 fn is_loopback(host: &str) -> bool {
-    let host = host.trim_matches(['[', ']']);
+    let host = without_brackets(host);
     let is_address = host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback());
     is_address
         || host.eq_ignore_ascii_case("localhost")

@@ -2,6 +2,7 @@
 
 use crate::config::Config;
 use crate::sasl::{self, Mechanism};
+use crate::types::list_items;
 
 /// Refuses users that cannot be read, and those by whom nodes could not log in to each other any more.
 ///
@@ -11,7 +12,7 @@ pub fn check_users(before: &Config, after: &Config) -> Result<(), String> {
     for listener in after.listeners().iter().filter(|one| one.security_protocol.has_sasl()) {
         let name = listener.name.as_str();
         let enabled = after.of_listener(name, None, "sasl.enabled.mechanisms").unwrap_or_default();
-        for mechanism in enabled.split(',').filter_map(|name| Mechanism::from_name(name.trim())) {
+        for mechanism in list_items(&enabled).filter_map(Mechanism::from_name) {
             let users = |config: &Config| {
                 config.of_listener(name, Some(mechanism.name()), "sasl.jaas.config")
             };

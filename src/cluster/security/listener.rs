@@ -9,6 +9,7 @@ use std::time::Duration;
 use crate::config::{Config, java_switch};
 use crate::sasl::{self, Mechanism};
 use crate::tls;
+use crate::types::list_items;
 
 /// The error for a listener that `listener.security.protocol.map` does not have.
 pub(super) fn no_protocol(listener: &str) -> String {
@@ -109,7 +110,7 @@ impl ListenerSecurity {
         let names =
             config.of_listener(listener, None, "sasl.enabled.mechanisms").unwrap_or_default();
         let mut mechanisms = Vec::new();
-        for name in names.split(',').map(str::trim).filter(|name| !name.is_empty()) {
+        for name in list_items(&names) {
             let mechanism = Mechanism::from_name(name).ok_or_else(|| {
                 format!("sasl.enabled.mechanisms: there is no {name}; there are {}", names_of_all())
             })?;

@@ -15,7 +15,9 @@ use super::connection::{Connection, Settings};
 use super::controllers;
 use super::failure::ClientError;
 use crate::error::ErrorCode;
-use crate::types::{LeaderEpoch, NodeId, PartitionId, TopicPartition, Uuid, host_port};
+use crate::types::{
+    Address, LeaderEpoch, NodeId, PartitionId, TopicPartition, Uuid, host_port, list_items,
+};
 use crate::wire::message::{Message, Request};
 use crate::wire::messages::describe_cluster::{DescribeClusterRequest, DescribeClusterResponse};
 use crate::wire::messages::find_coordinator::FindCoordinatorRequest;
@@ -91,9 +93,11 @@ impl Cluster {
     /// The cluster behind `bootstrap`, a list of `host:port` with commas. Nothing is connected yet. Retries end after
     /// `deadline`.
     pub fn new(bootstrap: &str, settings: Settings, deadline: Duration) -> Self {
-        let parts = bootstrap.split(',').map(str::trim).filter(|part| !part.is_empty());
+        let parts = list_items(bootstrap);
+        // The attempt to connect reports an item that is not an address.
+        let plain = |part: &str| Address::parse(part).map_or(part.to_owned(), |it| it.to_string());
         Self {
-            bootstrap: parts.map(str::to_owned).collect(),
+            bootstrap: parts.map(plain).collect(),
             settings,
             deadline,
             nodes: BTreeMap::new(),

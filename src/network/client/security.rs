@@ -14,6 +14,7 @@ use crate::error::ErrorCode;
 use crate::sasl::Login;
 use crate::tls;
 use crate::transport::{Stream, Transport};
+use crate::types::split_authority;
 use crate::wire::exchange;
 use crate::wire::message::Request;
 use crate::wire::messages::sasl_authenticate::SaslAuthenticateRequest;
@@ -76,8 +77,7 @@ impl Security {
         address: &str,
         client_id: &str,
     ) -> Result<(Stream, Option<Instant>), ClientError> {
-        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-        let host = host.trim_start_matches('[').trim_end_matches(']');
+        let (host, _) = split_authority(address);
         let Protection { tls, login } = &*self.0.load_full();
         if let Some(tls) = tls {
             let name = tls.server_name(host).map_err(ClientError::Tls)?;

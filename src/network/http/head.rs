@@ -2,6 +2,8 @@
 
 use std::net::IpAddr;
 
+use crate::types::split_authority;
+
 /// The head of a request.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Head {
@@ -78,11 +80,10 @@ impl Head {
 }
 
 fn bare(host: &str) -> &str {
-    let name = match host.rsplit_once(':') {
-        Some((name, port)) if port.bytes().all(|digit| digit.is_ascii_digit()) => name,
-        _ => host,
-    };
-    name.strip_prefix('[').and_then(|name| name.strip_suffix(']')).unwrap_or(name)
+    match split_authority(host) {
+        (_, Some(port)) if !port.bytes().all(|digit| digit.is_ascii_digit()) => host,
+        (name, _) => name,
+    }
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 use super::url::{Url, unescaped};
+use crate::types::{host_port, without_brackets};
 
 const SWITCHES: [&str; 7] = [
     "http.proxyHost",
@@ -67,7 +68,7 @@ impl Proxies {
             }
             let default = if url.is_secure { "443" } else { "80" };
             let port = self.first(&[port, "proxyPort"]).map_or(default, |(_, port)| port);
-            (setting, crate::types::host_port(name.trim_matches(['[', ']']), port))
+            (setting, host_port(without_brackets(name), port))
         } else if let Some((setting, address)) = self.first(&variables) {
             let exempt = self.first(&["no_proxy", "NO_PROXY"]).map_or("", |(_, list)| list);
             let mut exempt = exempt.split([',', ' ']).filter(|entry| !entry.is_empty());
@@ -87,7 +88,7 @@ impl Proxies {
         let Some(list) = self.0.get("http.nonProxyHosts") else { return is_local(host) };
         let host = host.to_ascii_lowercase();
         let fits = |pattern: &str| {
-            let pattern = pattern.trim().trim_matches(['[', ']']).to_ascii_lowercase();
+            let pattern = without_brackets(pattern.trim()).to_ascii_lowercase();
             let bare = pattern.trim_matches('*');
             match (pattern.starts_with('*'), pattern.ends_with('*')) {
                 (true, true) => host.contains(bare),
@@ -125,7 +126,7 @@ fn is_exempt(entry: &str, url: &Url) -> bool {
         return is_in_network(&url.host, network, bits).unwrap_or(false);
     }
     let port = format!(":{}", url.port);
-    let name = entry.strip_suffix(&port).unwrap_or(entry).trim_matches(['[', ']']);
+    let name = without_brackets(entry.strip_suffix(&port).unwrap_or(entry));
     let name = name.trim_start_matches(['*', '.']).to_ascii_lowercase();
     let host = url.host.to_ascii_lowercase();
     entry == "*" || host == name || host.ends_with(&format!(".{name}"))

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use crate::types::split_authority;
+
 /// An address. It never contains a password.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Url {
@@ -31,17 +33,11 @@ impl Url {
         }
         let rest = rest.split('#').next()?;
         let (authority, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
-        let after_ipv6 = authority.rfind(']').map_or(0, |end| end + 1);
-        let (host, port) = match authority[after_ipv6..].find(':') {
-            Some(at) => {
-                let (host, port) = authority.split_at(after_ipv6 + at);
-                (host, port[1..].parse().ok()?)
-            }
-            None => (authority, if is_secure { 443 } else { 80 }),
-        };
-        let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
+        let (host, port) = split_authority(authority);
+        let port = port.map_or(Some(if is_secure { 443 } else { 80 }), |port| port.parse().ok())?;
         let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
-        let is_host = !host.is_empty() && !host.contains(['@', '[', ']', '\\']);
+        let is_bare_ipv6 = host.contains(':') && !authority.starts_with('[');
+        let is_host = !host.is_empty() && !is_bare_ipv6 && !host.contains(['@', '[', ']', '\\']);
         is_host.then(|| Self { is_secure, host: host.to_owned(), port, path })
     }
 

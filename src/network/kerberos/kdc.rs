@@ -10,6 +10,7 @@ use tokio::time::timeout;
 
 use super::kdc_messages::Refusal;
 use crate::dial;
+use crate::types::split_authority;
 
 const PORT: u16 = 88;
 /// Longer requests go by TCP: a datagram of this length passes every network in one piece.
@@ -72,13 +73,8 @@ async fn ask_one(kdc: SocketAddr, request: &[u8]) -> io::Result<Vec<u8>> {
 /// The host and the port of `host`, `host:port` or `[address]:port`. Java's way to name a protocol is left out.
 fn address(kdc: &str) -> (&str, u16) {
     let kdc = kdc.strip_prefix("tcp/").or_else(|| kdc.strip_prefix("udp/")).unwrap_or(kdc);
-    let (host, port) = match kdc.rsplit_once(':') {
-        Some((host, port)) if !host.contains(':') || host.ends_with(']') => {
-            (host, port.parse().unwrap_or(PORT))
-        }
-        _ => (kdc, PORT),
-    };
-    (host.trim_start_matches('[').trim_end_matches(']'), port)
+    let (host, port) = split_authority(kdc);
+    (host, port.and_then(|port| port.parse().ok()).unwrap_or(PORT))
 }
 
 async fn by_udp(address: SocketAddr, request: &[u8]) -> io::Result<Vec<u8>> {

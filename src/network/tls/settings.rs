@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use ring::digest::{SHA256, digest};
 
 use super::Lookup;
+use crate::types::list_items;
 
 /// Every setting that this module reads.
 const KEYS: [&str; 19] = [
@@ -57,7 +58,7 @@ impl Settings {
     /// The elements of a list.
     pub(super) fn list(&self, key: &str) -> Vec<&str> {
         let text = self.filled(key).unwrap_or_default();
-        text.split(',').map(str::trim).filter(|element| !element.is_empty()).collect()
+        list_items(text).collect()
     }
 
     pub(super) fn flag(&self, key: &str) -> bool {

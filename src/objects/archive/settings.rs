@@ -119,7 +119,7 @@ impl Unread<'_> {
 
     fn list(&mut self, key: &str) -> Vec<String> {
         let text = self.text(key).unwrap_or_default();
-        text.split(',').map(|one| one.trim().to_owned()).filter(|one| !one.is_empty()).collect()
+        crate::types::list_items(&text).map(str::to_owned).collect()
     }
 }
 

@@ -169,7 +169,8 @@ fn decide_link(image: &Image, resource: &AlterConfigsResource, action: &str) -> 
     } else {
         let given: Vec<_> = resource.configs.iter().map(|config| config.name.as_str()).collect();
         let change = || before.as_ref().map_or(Ok(()), |before| after.check_change(before, &given));
-        let checked = after.check().and_then(|()| change());
+        let checked = after.check().and_then(|()| after.check_effect(before.as_ref()));
+        let checked = checked.and_then(|()| change());
         checked.map_err(|why| ApiError::new(ErrorCode::InvalidConfig, why))?;
     }
     if action == "create" && before.as_ref().is_some_and(|before| *before != after) {

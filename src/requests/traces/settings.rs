@@ -5,6 +5,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use crate::http::{Url, unescaped};
+use crate::types::list_items;
 
 type Map = BTreeMap<String, String>;
 
@@ -46,7 +47,7 @@ impl Settings {
             _ if is_disabled => return Ok(None),
             None if otlp("ENDPOINT").is_none() => return Ok(None),
             Some("none") => return Ok(None),
-            Some(all) if all.split(',').any(|one| one.trim() == "otlp") => {}
+            Some(all) if list_items(all).any(|one| one == "otlp") => {}
             None => {}
             Some(other) => {
                 return Err(format!("OTEL_TRACES_EXPORTER={other}: only otlp and none are known"));
@@ -135,7 +136,7 @@ fn resource<'a>(value: &dyn Fn(&str) -> Option<&'a str>) -> Vec<(String, String)
 
 /// `a=b,c=d%20e`. Whatever could end a line of HTTP is left out.
 fn pairs(text: &str) -> Vec<(String, String)> {
-    let all = text.split(',').filter_map(|pair| pair.split_once('='));
+    let all = list_items(text).filter_map(|pair| pair.split_once('='));
     let plain = |text: &str| unescaped(text.trim()).replace(|letter: char| letter.is_control(), "");
     all.map(|(key, value)| (plain(key), plain(value))).filter(|(key, _)| !key.is_empty()).collect()
 }

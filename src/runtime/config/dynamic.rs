@@ -15,6 +15,7 @@ use super::server::{Config, Overlay};
 use super::value::{self, parse_list};
 use crate::error::{ApiError, ErrorCode};
 use crate::java::Pattern;
+use crate::types::{list_entries, list_items};
 
 /// Settings by name.
 pub type Settings = BTreeMap<String, String>;
@@ -68,14 +69,14 @@ impl Operation {
             Self::Set => return Some(operand.to_string()),
             Self::Delete => return None,
             Self::Append => {
-                for entry in operand.split(',') {
+                for entry in list_entries(operand) {
                     if !entries.iter().any(|known| known == entry) {
                         entries.push(entry.to_string());
                     }
                 }
             }
             Self::Subtract => {
-                entries.retain(|known| !operand.split(',').any(|entry| entry == known))
+                entries.retain(|known| !list_entries(operand).any(|entry| entry == known))
             }
         }
         Some(entries.join(","))
@@ -375,7 +376,7 @@ fn check_assignor(config: &Config, settings: &Settings) -> Result<(), ApiError> 
         return Ok(());
     };
     let known = config.get("group.streams.assignors").unwrap_or_default();
-    let known: Vec<&str> = known.split(',').map(str::trim).collect();
+    let known: Vec<&str> = list_items(&known).collect();
     if known.contains(&name) {
         return Ok(());
     }

@@ -10,7 +10,7 @@ use std::fmt;
 use std::net::Ipv6Addr;
 
 use super::value;
-use crate::types::{NodeId, host_port};
+use crate::types::{Address, NodeId, host_port, list_items};
 
 /// The protocol of a listener below Kafka's own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -105,7 +105,7 @@ pub struct Voter {
 pub(super) fn parse_protocol_map(text: &str) -> Result<BTreeMap<String, SecurityProtocol>, String> {
     const KEY: &str = "listener.security.protocol.map";
     let mut map = BTreeMap::new();
-    for entry in text.split(',').map(str::trim).filter(|entry| !entry.is_empty()) {
+    for entry in list_items(text) {
         let Some((name, protocol)) = entry.rsplit_once(':') else {
             return Err(format!(
                 "Error parsing configuration property '{KEY}': {}",
@@ -142,9 +142,8 @@ fn parse_listener(
     protocols: &BTreeMap<String, SecurityProtocol>,
 ) -> Result<Listener, String> {
     let unable = || format!("Unable to parse {entry} to a broker endpoint");
-    let (name, address) = entry.split_once("://").ok_or_else(unable)?;
-    let name = name.to_uppercase();
-    let (host, port) = split_address(address).ok_or_else(unable)?;
+    let Address { protocol, host, port } = Address::of_listener(entry).ok_or_else(unable)?;
+    let name = protocol.to_uppercase();
     if name.is_empty() {
         return Err("The provided listener name is null or empty string".to_owned());
     }
@@ -202,16 +201,33 @@ fn is_ipv6(host: &str) -> bool {
     host.parse::<Ipv6Addr>().is_ok()
 }
 
-/// Splits `host:port`, with or without brackets; none where Kafka would refuse it too.
-pub(super) fn split_address(address: &str) -> Option<(&str, u16)> {
-    let (host, port) = address.rsplit_once(':')?;
-    let host = host.strip_prefix('[').unwrap_or(host);
-    let host = host.strip_suffix(']').unwrap_or(host);
-    let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-%._:".contains(&byte);
-    if !host.bytes().all(allowed) || !port.bytes().all(|byte| byte.is_ascii_digit()) {
-        return None;
-    }
-    Some((host, port.parse().ok()?))
+/// The host and the port of another node. As in Kafka, a protocol before them is ignored.
+fn server(text: &str) -> Option<(&str, u16)> {
+    let Address { host, port, .. } = Address::parse(text).ok()?;
+    (!host.is_empty()).then_some((host, port))
+}
+
+/// Checks that the protocol before the address of an HTTP listener, if it has one, is the one that it speaks.
+pub(super) fn check_http(
+    key: &str,
+    text: &str,
+    security_protocol: Option<&str>,
+) -> Result<(), String> {
+    let named = Address::of_http(text).map_or("", |address| address.protocol);
+    let wanted = match named.to_ascii_uppercase().as_str() {
+        "" => return Ok(()),
+        "HTTP" | "PLAINTEXT" => "PLAINTEXT",
+        "HTTPS" | "SSL" => "SSL",
+        _ => return Err(value::invalid(key, text, "The protocol must be http or https")),
+    };
+    let why = match security_protocol {
+        Some(spoken) if spoken != wanted => {
+            format!("{named}:// needs {}={wanted}", key.replace(".listener", ".security.protocol"))
+        }
+        None if wanted == "SSL" => "This listener has no TLS".to_owned(),
+        _ => return Ok(()),
+    };
+    Err(value::invalid(key, text, &why))
 }
 
 /// The entries of `controller.quorum.voters`; a later one with the same id wins.
@@ -224,7 +240,7 @@ pub(super) fn parse_voters(entries: &[String]) -> Result<Vec<Voter>, String> {
         })?;
         let id =
             id.parse().map_err(|_| format!("Failed to parse voter ID as an integer from {id}"))?;
-        let (host, port) = split_address(address).filter(|(host, _)| !host.is_empty()).ok_or_else(|| {
+        let (host, port) = server(address).ok_or_else(|| {
             format!(
                 "Failed to parse host name from entry {entry} for the configuration controller.quorum.voters. {FORM}"
             )
@@ -240,9 +256,9 @@ pub(super) fn parse_voters(entries: &[String]) -> Result<Vec<Voter>, String> {
 
 /// The `host:port` entries of the list called `name`.
 pub(super) fn parse_servers(name: &str, entries: &[String]) -> Result<Vec<(String, u16)>, String> {
-    let parse = |entry: &String| match split_address(entry) {
-        Some((host, port)) if !host.is_empty() => Ok((host.to_string(), port)),
-        _ => Err(format!(
+    let parse = |entry: &String| match server(entry) {
+        Some((host, port)) => Ok((host.to_string(), port)),
+        None => Err(format!(
             "Failed to parse host name from {entry} for the configuration {name}. \
              Each entry should be in the form \"{{host}}:{{port}}\""
         )),
@@ -309,6 +325,9 @@ mod tests {
             one("1@h:9093").expect("voters"),
             [Voter { id: 1, host: "h".to_string(), port: 9093 }]
         );
+        assert_eq!(one("1@CONTROLLER://h:9093"), one("1@h:9093"));
+        let servers = parse_servers("servers", &parse_list("PLAINTEXT://[::1]:1, h:2"));
+        assert_eq!(servers, Ok(vec![("::1".to_owned(), 1), ("h".to_owned(), 2)]));
         for (text, says) in [
             ("h:1", "Invalid configuration value for controller.quorum.voters."),
             ("x@h:1", "Failed to parse voter ID as an integer from x"),

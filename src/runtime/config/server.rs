@@ -14,12 +14,12 @@ use std::path::{Path, PathBuf};
 use super::check;
 use super::keys::{self, BROKER, Fallback, Key, OWN, UpdateMode};
 use super::listener::{
-    Listener, SecurityProtocol, Voter, parse_listeners, parse_protocol_map, parse_servers,
-    parse_voters, split_address,
+    Listener, SecurityProtocol, Voter, check_http, parse_listeners, parse_protocol_map,
+    parse_servers, parse_voters,
 };
 use super::value::{self, Value};
 use crate::error::Error;
-use crate::types::NodeId;
+use crate::types::{Address, NodeId};
 
 /// The roles of a node, from `process.roles`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -150,7 +150,11 @@ impl Config {
             Some(entries) => parse_listeners(entries, &self.protocols, false)?,
             None => self.listeners.clone(),
         };
-        Ok(())
+        check_http("metrics.prometheus.listener", self.metrics_prometheus_listener_text(), None)?;
+        let console = Some(self.console_security_protocol());
+        check_http("console.listener", self.console_listener_text(), console)?;
+        let registry = Some(self.schema_registry_security_protocol());
+        check_http("schema.registry.listener", self.schema_registry_listener_text(), registry)
     }
 
     /// The protocol of each listener. Unless the map is set, controllers' listeners are plain text if no listener is
@@ -158,8 +162,9 @@ impl Config {
     fn protocol_map(&self) -> Result<BTreeMap<String, SecurityProtocol>, String> {
         let mut map = parse_protocol_map(self.listener_security_protocol_map_text())?;
         let is_secure = |name: &str| matches!(name, "SSL" | "SASL_SSL" | "SASL_PLAINTEXT");
-        let first_part =
-            |entry: &String| entry.split(':').next().unwrap_or_default().to_uppercase();
+        let first_part = |entry: &String| {
+            Address::of_listener(entry).map_or("", |it| it.protocol).to_uppercase()
+        };
         let secure = self.controller_listener_names().iter().any(|name| is_secure(name))
             || self.listeners_list().iter().any(|entry| is_secure(&first_part(entry)));
         if !secure && !self.originals.contains_key("listener.security.protocol.map") {
@@ -413,18 +418,18 @@ impl Config {
 
     /// `metrics.prometheus.listener`: the host, empty for every address, and the port; none where it is not set.
     pub fn metrics_listener(&self) -> Option<(&str, u16)> {
-        split_address(self.metrics_prometheus_listener_text())
+        Address::of_http(self.metrics_prometheus_listener_text()).map(|it| (it.host, it.port))
     }
 
     /// `console.listener`: the host and the port; none where it is not set. Without a host it is this machine alone.
     pub fn console_listener(&self) -> Option<(&str, u16)> {
-        let (host, port) = split_address(self.console_listener_text())?;
+        let Address { host, port, .. } = Address::of_http(self.console_listener_text())?;
         Some((if host.is_empty() { "127.0.0.1" } else { host }, port))
     }
 
     /// `schema.registry.listener`, in the same way.
     pub fn schema_registry_listener(&self) -> Option<(&str, u16)> {
-        let (host, port) = split_address(self.schema_registry_listener_text())?;
+        let Address { host, port, .. } = Address::of_http(self.schema_registry_listener_text())?;
         Some((if host.is_empty() { "127.0.0.1" } else { host }, port))
     }
 

@@ -8,9 +8,10 @@
 use std::fmt;
 
 use super::keys::{Key, Kind, Validator};
-use super::listener::{parse_servers, parse_voters, split_address};
+use super::listener::{parse_servers, parse_voters};
 use super::record_filter::RecordFilter;
 use crate::java;
+use crate::types::{Address, list_entries};
 
 /// A parsed value.
 #[derive(Clone, Debug, PartialEq)]
@@ -101,7 +102,7 @@ pub fn parse_list(text: &str) -> Vec<String> {
     if text.trim().is_empty() {
         return entries;
     }
-    for entry in text.split(',').map(str::trim) {
+    for entry in list_entries(text) {
         if !entries.iter().any(|known| known == entry) {
             entries.push(entry.to_string());
         }
@@ -146,9 +147,9 @@ fn check(name: &str, kind: Kind, validator: Validator, value: &Value) -> Result<
             Err(invalid(name, text, "String must be non-empty"))
         }
         (Validator::Endpoint, Value::Text(text))
-            if !text.is_empty() && split_address(text).is_none() =>
+            if !text.is_empty() && Address::of_http(text).is_none() =>
         {
-            Err(invalid(name, text, "It must be host:port or :port, without a protocol"))
+            Err(invalid(name, text, "It must be one address: host:port or :port"))
         }
         (Validator::OffsetReset, Value::Text(text)) => check_offset_reset(name, text),
         (Validator::RecordFilter, Value::Text(text)) => {

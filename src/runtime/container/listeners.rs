@@ -1,6 +1,7 @@
 //! Listeners that follow from other settings, as in Kafka's images.
 
 use super::Map;
+use crate::types::{Address, list_items};
 
 /// The listeners of a node that is told nothing about a cluster, unless it is told about its listeners.
 pub(super) fn of_single(settings: &mut Map) {
@@ -26,15 +27,11 @@ pub(super) fn complete(settings: &mut Map) {
     if settings.get("listeners").is_some_and(|listeners| !listeners.is_empty()) {
         return;
     }
-    let entries = advertised.split(',').filter_map(|entry| {
-        let (name, address) = entry.trim().split_once("://")?;
-        let (_, port) = address.rsplit_once(':')?;
-        Some((name.to_owned(), port.to_owned()))
-    });
-    let mut listeners: Vec<(String, String)> = entries.collect();
+    let entries = list_items(advertised).filter_map(Address::of_listener);
+    let mut listeners: Vec<_> = entries.map(|it| (it.protocol.to_owned(), it.port)).collect();
     let text = |name: &str| settings.get(name).map(String::as_str).unwrap_or_default();
     if text("process.roles").contains("controller") {
-        for name in text("controller.listener.names").split(',').map(str::trim) {
+        for name in list_items(text("controller.listener.names")) {
             if !listeners.iter().any(|(known, _)| known.eq_ignore_ascii_case(name)) {
                 listeners.push((name.to_owned(), controller_port(settings)));
             }
@@ -46,15 +43,13 @@ pub(super) fn complete(settings: &mut Map) {
 }
 
 /// The port at which others look for this node's controller.
-fn controller_port(settings: &Map) -> String {
+fn controller_port(settings: &Map) -> u16 {
     let text = |name: &str| settings.get(name).map(String::as_str).unwrap_or_default();
     let id = settings.get("node.id").or(settings.get("broker.id")).map(String::as_str);
-    let own = text("controller.quorum.voters").split(',').find_map(|voter| {
-        let (voter_id, address) = voter.trim().split_once('@')?;
+    let own = list_items(text("controller.quorum.voters")).find_map(|voter| {
+        let (voter_id, address) = voter.split_once('@')?;
         (Some(voter_id) == id).then_some(address)
     });
-    let first = text("controller.quorum.bootstrap.servers").split(',').next();
-    let port =
-        own.or(first).and_then(|address| address.rsplit_once(':')).map(|(_, port)| port.trim());
-    port.unwrap_or("9093").to_owned()
+    let first = list_items(text("controller.quorum.bootstrap.servers")).next();
+    own.or(first).and_then(|address| Address::parse(address).ok()).map_or(9093, |it| it.port)
 }

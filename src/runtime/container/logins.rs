@@ -5,6 +5,7 @@
 use super::protection::{insert, protocols, value};
 use super::{Map, Start};
 use crate::config::JAAS_FILE;
+use crate::types::list_items;
 
 /// A user with a password.
 type User = (String, String);
@@ -41,7 +42,7 @@ fn jaas_key(listener: &str, mechanism: &str) -> String {
 pub(super) fn add(variables: &Map, secret: &str, start: &mut Start) -> Result<(), String> {
     let mut settings = start.settings.clone();
     let controllers = setting(&start.settings, "controller.listener.names").to_uppercase();
-    let controllers: Vec<&str> = controllers.split(',').map(str::trim).collect();
+    let controllers: Vec<&str> = list_items(&controllers).collect();
     // A broker logs in at the controllers' listener without having it, unless it has a login for all listeners.
     let has_login = settings.contains_key("sasl.jaas.config")
         || value(variables, "KAFKA_OPTS").is_some_and(|switches| switches.contains(JAAS_FILE));
@@ -53,7 +54,7 @@ pub(super) fn add(variables: &Map, secret: &str, start: &mut Start) -> Result<()
     }
     insert(&mut settings, "sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512");
     let enabled = setting(&settings, "sasl.enabled.mechanisms").to_owned();
-    let enabled: Vec<&str> = enabled.split(',').map(str::trim).collect();
+    let enabled: Vec<&str> = list_items(&enabled).collect();
     let clients = clients(variables)?;
     let is_broker = setting(&settings, "process.roles").contains("broker");
     let secret = (is_broker && super::is_only_controller(start)).then_some(secret);

@@ -18,6 +18,7 @@ mod tests;
 use std::collections::BTreeMap;
 
 use crate::config::{JAAS_FILE, parse_properties, settings_in_container};
+use crate::types::list_items;
 
 /// Settings, or variables, by name.
 pub type Map = BTreeMap<String, String>;
@@ -257,7 +258,7 @@ fn prepared(image: Image, variables: &Map, read: Read<'_>) -> Result<Map, String
     }
     // Earlier releases ignored the old name for the folders, and their data must be found again.
     let folders = protection::value(variables, "KAFKA_CFG_LOG_DIRS").unwrap_or(image.data());
-    let has_data = folders.split(',').any(|it| read(&format!("{it}/meta.properties")).is_some());
+    let has_data = list_items(folders).any(|it| read(&format!("{it}/meta.properties")).is_some());
     for (old, new) in OLD_NAMES {
         if has_data && old == "KAFKA_LOGS_DIRS" {
             continue;
@@ -363,7 +364,7 @@ fn loggers(variables: &Map) -> Vec<(String, String)> {
         |name: &str| variables.get(name).map(|value| value.trim()).filter(|it| !it.is_empty());
     let root =
         value("KAFKA_LOG4J_ROOT_LOGLEVEL").map(|level| ("root".to_owned(), level.to_uppercase()));
-    let others = value("KAFKA_LOG4J_LOGGERS").unwrap_or_default().split(',').filter_map(|entry| {
+    let others = list_items(value("KAFKA_LOG4J_LOGGERS").unwrap_or_default()).filter_map(|entry| {
         let (name, level) = entry.split_once('=')?;
         Some((name.trim().to_owned(), level.trim().to_uppercase()))
     });

@@ -1,6 +1,7 @@
 //! Certificates of a container, found by the rules of each image. Settings that are given win.
 
 use super::{Image, Map, Read, text};
+use crate::types::list_items;
 
 /// Adds the settings of TLS.
 pub(super) fn add(
@@ -61,10 +62,11 @@ pub(super) fn protocols(settings: &Map, others: &[&str]) -> Vec<(String, String)
         "PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT,SASL_SSL:SASL_SSL";
     let map = settings.get("listener.security.protocol.map").map_or(USUAL, String::as_str);
     let listeners = settings.get("listeners").map(|all| all.to_uppercase()).unwrap_or_default();
-    let entries = map.split(',').filter_map(|entry| entry.trim().split_once(':'));
-    let entries = entries.map(|(name, protocol)| (name.to_uppercase(), protocol.to_uppercase()));
+    let entries = list_items(map).filter_map(|entry| entry.rsplit_once(':'));
+    let entries = entries
+        .map(|(name, protocol)| (name.trim().to_uppercase(), protocol.trim().to_uppercase()));
     let is_used =
-        |name: &str| listeners.split(',').any(|it| it.trim().starts_with(&format!("{name}://")));
+        |name: &str| list_items(&listeners).any(|it| it.starts_with(&format!("{name}://")));
     entries.filter(|(name, _)| is_used(name) || others.contains(&name.as_str())).collect()
 }
 

@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 
 use crate::config::Config;
 use crate::net::limits::{Bounds, ConnectionLimits, ListenerBounds};
+use crate::types::without_brackets;
 
 /// Applies the limits of changed configurations in their order, though some need look-ups of host names.
 pub(super) struct ConnectionBoundsUpdater {
@@ -72,7 +73,7 @@ pub(super) fn connection_bounds(config: &Config) -> Bounds {
 
 /// The addresses of a host, which is given as one of them or by its name.
 fn addresses(host: &str) -> Vec<IpAddr> {
-    match host.trim_matches(['[', ']']).parse() {
+    match without_brackets(host).parse() {
         Ok(ip) => vec![ip],
         Err(_) => (host, 0)
             .to_socket_addrs()

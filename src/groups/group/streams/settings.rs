@@ -9,6 +9,7 @@ use crate::group::kind::GroupKind;
 use crate::group::modern::settings::{Bounded, CommonSettings, bounded};
 use crate::metadata::Image;
 use crate::metadata::configs::ResourceType;
+use crate::types::list_items;
 
 /// The settings of streams groups (KIP-1071).
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -98,7 +99,7 @@ impl StreamsSettings {
 }
 
 fn tags(list: &str) -> Arc<[String]> {
-    list.split(',').map(str::trim).filter(|tag| !tag.is_empty()).map(Into::into).collect()
+    list_items(list).map(Into::into).collect()
 }
 
 impl Default for StreamsSettings {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::re2;
+use crate::types::{Address, list_items};
 
 /// The addresses of the source.
 pub const BOOTSTRAP: &str = "bootstrap.servers";
@@ -173,11 +174,8 @@ impl Link {
             return Err(format!("All settings together have at most {LINK_BYTES_MAX} bytes."));
         }
         let servers = self.get(BOOTSTRAP).unwrap_or_default();
-        let is_address = |address: &str| {
-            let parts = address.rsplit_once(':');
-            parts.is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok())
-        };
-        if items(servers).next().is_none() || !items(servers).all(is_address) {
+        let is_address = |item: &str| Address::parse(item).is_ok_and(|it| !it.host.is_empty());
+        if list_items(servers).next().is_none() || !list_items(servers).all(is_address) {
             return Err(format!("{BOOTSTRAP} must be a list of host:port."));
         }
         if !PROTOCOLS.contains(&self.protocol().as_str()) {

@@ -4,6 +4,7 @@
 //! resources that Kafka does not have. [`link`] has the settings of a link, [`state`] those of topics and partitions.
 
 pub mod copier;
+mod effect;
 pub mod link;
 pub mod many;
 pub mod state;

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 
 use crate::http::Url;
 use crate::sasl::{ALLOWED_URLS, JAVA_ALLOWED_FILES, JAVA_ALLOWED_URLS, Lookup, Mechanism};
+use crate::types::list_items;
 
 /// The value of a setting that is an address.
 pub(super) enum Address {
@@ -67,12 +68,7 @@ impl Address {
 
 fn allowed_urls(settings: Lookup<'_>) -> Vec<String> {
     let lists = [ALLOWED_URLS, JAVA_ALLOWED_URLS].map(|key| setting(settings, key));
-    lists
-        .iter()
-        .flatten()
-        .flat_map(|urls| urls.split(','))
-        .map(|url| url.trim().to_owned())
-        .collect()
+    lists.iter().flatten().flat_map(|urls| list_items(urls)).map(str::to_owned).collect()
 }
 
 /// The value of a setting that is a path. It must be allowed as a `file:` address, or in Kafka's own list of files.
@@ -80,7 +76,7 @@ pub(super) fn allowed_file(settings: Lookup<'_>, key: &str) -> Result<PathBuf, S
     let path = setting(settings, key)
         .ok_or_else(|| format!("The OAuth configuration option {key} value is required"))?;
     let files = setting(settings, JAVA_ALLOWED_FILES).unwrap_or_default();
-    let is_allowed = files.split(',').any(|file| file.trim() == path)
+    let is_allowed = list_items(&files).any(|file| file == path)
         || allowed_urls(settings)
             .iter()
             .any(|url| url.strip_prefix("file:").is_some_and(|rest| file_path(rest) == path));

@@ -17,6 +17,7 @@ use crate::metadata::topics::TopicImage;
 use crate::metadata::{Image, mirrors};
 use crate::sasl::{self, Login, Mechanism};
 use crate::tls;
+use crate::types::list_items;
 use crate::wire::messages::metadata::{MetadataResponse, MetadataResponseTopic};
 
 /// How long the source may take to accept a connection, or to name its leaders.
@@ -88,7 +89,7 @@ pub(super) async fn greeted(
     settings: client::Settings,
 ) -> Result<Cluster, ClientError> {
     let mut attempts = JoinSet::new();
-    for address in link.get(BOOTSTRAP).unwrap_or_default().split(',').take(GREETED_MAX) {
+    for address in list_items(link.get(BOOTSTRAP).unwrap_or_default()).take(GREETED_MAX) {
         let mut one = cluster_at(address, settings.clone()).within(Duration::ZERO);
         attempts.spawn_local(async move {
             match Box::pin(one.any()).await {

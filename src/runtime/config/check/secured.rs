@@ -4,6 +4,7 @@
 use super::{Checked, demand, require};
 use crate::config::listener::Listener;
 use crate::config::server::Config;
+use crate::types::list_items;
 
 /// Refuses security settings that cannot be satisfied.
 pub(super) fn check(config: &Config) -> Checked {
@@ -31,7 +32,7 @@ fn check_inter_broker_login(config: &Config) -> Checked {
         config.of_listener(&listener, None, "sasl.enabled.mechanisms").unwrap_or_default();
     let mechanism = config.sasl_mechanism_inter_broker_protocol();
     require(
-        !config.is_broker() || !has_sasl || enabled.split(',').any(|name| name.trim() == mechanism),
+        !config.is_broker() || !has_sasl || list_items(&enabled).any(|name| name == mechanism),
         "sasl.mechanism.inter.broker.protocol must be included in sasl.enabled.mechanisms when SASL is used for \
          inter-broker communication",
     )

@@ -50,6 +50,8 @@ fn kafkas_answers_are_ours() {
 #[test]
 fn lists_grow_and_shrink() {
     let default = default_list(Owner::Topic, "cleanup.policy");
+    let left = Operation::Subtract.apply(Some("a,b,c"), None, "a, b");
+    assert_eq!(left.as_deref(), Some("c"));
     let appended = Operation::Append.apply(None, default, "compact");
     assert_eq!(appended.as_deref(), Some("delete,compact"));
     assert_eq!(

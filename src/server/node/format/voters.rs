@@ -49,6 +49,8 @@ fn parse_one(text: &str) -> Result<InitialVoter, Failure> {
     if id < 0 {
         return Err(wrong(&format!("Invalid negative node id {id} in dynamic voter string.")));
     }
+    // The directory follows the port, and Kafka has a message for each missing part.
+    let rest = rest.split_once("://").map_or(rest, |(_, address)| address);
     let (host, rest) = match rest.strip_prefix('[') {
         Some(rest) => {
             let missing = "Hostname began with left bracket, but no right bracket was found.";

@@ -13,6 +13,7 @@ use crate::cli::options::Exception;
 use crate::cli::tool::{Properties, property};
 use crate::http::{Endpoint, Message, TIMEOUT, Url, unescaped};
 use crate::schema::Format;
+use crate::types::list_items;
 
 /// The property with the addresses of the registry.
 pub(in crate::cli) const URL: &str = "schema.registry.url";
@@ -69,15 +70,15 @@ impl Registry {
             })
             .collect();
         let given = authorization(properties)?;
+        let wrong =
+            || format!("{URL} needs addresses such as {DEFAULT_URL}, with commas in between");
         let mut servers = Vec::new();
-        for text in property(properties, URL).unwrap_or(DEFAULT_URL).split(',').map(str::trim) {
+        for text in list_items(property(properties, URL).unwrap_or(DEFAULT_URL)) {
             let (text, user) = without_user(text);
-            let wrong =
-                || format!("{URL} needs addresses such as {DEFAULT_URL}, with commas in between");
             let endpoint = Endpoint::new(Url::parse(&text).ok_or_else(wrong)?, &tls)?;
             servers.push((endpoint.for_logins(), given.clone().or(user.as_deref().map(basic))));
         }
-        Ok(Self { servers })
+        if servers.is_empty() { Err(wrong()) } else { Ok(Self { servers }) }
     }
 
     /// Asks each server until one answers without an error of its own.

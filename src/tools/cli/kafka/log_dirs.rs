@@ -12,7 +12,7 @@ use crate::cli::tool::{self, terse};
 use crate::client::Cluster;
 use crate::error::ErrorCode;
 use crate::java;
-use crate::types::{NodeId, TopicPartition};
+use crate::types::{NodeId, TopicPartition, list_items};
 use crate::wire::messages::describe_log_dirs::{
     DescribeLogDirsPartition, DescribeLogDirsRequest, DescribeLogDirsResult,
 };
@@ -33,8 +33,7 @@ fn execute(args: &[String]) -> Result<(), Stop> {
 
 /// The elements of a list with commas.
 fn list<'a>(given: &'a Given, option: &str) -> Result<Vec<&'a str>, Exception> {
-    let words = given.value(option)?.unwrap_or_default().split(',');
-    Ok(words.filter(|word| !word.is_empty()).collect())
+    Ok(list_items(given.value(option)?.unwrap_or_default()).collect())
 }
 
 async fn describe(cluster: &mut Cluster, given: &Given) -> Result<(), Exception> {

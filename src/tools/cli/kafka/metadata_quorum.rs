@@ -13,7 +13,7 @@ use crate::host_name::host_name;
 use crate::java;
 use crate::log::files::disk::Disk;
 use crate::log::meta_properties::MetaProperties;
-use crate::types::{METADATA_TOPIC, Millis, NodeId, Uuid, host_port};
+use crate::types::{Address, METADATA_TOPIC, Millis, NodeId, Uuid, host_port, list_items};
 use crate::wire::messages::add_raft_voter::{AddRaftVoterRequest, Listener};
 use crate::wire::messages::describe_quorum::{
     DescribeQuorumRequest, DescribeQuorumResponse, PartitionData, PartitionDataResponse,
@@ -288,7 +288,7 @@ const VALID: &str = "Is this a valid controller configuration file?";
 
 fn controller_id(properties: &Properties) -> Result<NodeId, Exception> {
     let roles = property(properties, "process.roles").unwrap_or_default();
-    if !roles.split(',').any(|role| role.trim() == "controller") {
+    if !list_items(roles).any(|role| role == "controller") {
         return Err(terse(format!(
             "process.roles did not contain 'controller' in configuration file. {VALID}"
         )));
@@ -309,8 +309,8 @@ fn metadata_directory_id(properties: &Properties) -> Result<Uuid, Exception> {
     let first = ["metadata.log.dir", "log.dirs", "log.dir"]
         .iter()
         .find_map(|name| property(properties, name))
-        .and_then(|dirs| dirs.split(',').next());
-    let Some(path) = first.map(str::trim) else {
+        .and_then(|dirs| list_items(dirs).next());
+    let Some(path) = first else {
         return Err(terse(format!("Neither metadata.log.dir nor log.dirs were found. {VALID}")));
     };
     let found = MetaProperties::read(&Disk, Path::new(path))
@@ -326,15 +326,11 @@ fn controller_listeners(properties: &Properties) -> Result<Vec<Listener>, Except
         return Err(terse(format!("controller.listener.names was not found. {VALID}")));
     };
     let find = |key: &str, name: &str| {
-        let listed = property(properties, key)?.split(',').map(str::trim);
-        let mut pairs = listed.filter_map(|listener| listener.split_once("://"));
-        let (_, address) = pairs.find(|(listener, _)| *listener == name)?;
-        let (host, port) = address.rsplit_once(':')?;
-        let host = match host.trim_start_matches('[').trim_end_matches(']') {
-            "" => host_name().to_owned(),
-            host => host.to_owned(),
-        };
-        let (name, port) = (name.to_owned(), port.parse().ok()?);
+        let mut listed = list_items(property(properties, key)?).filter_map(Address::of_listener);
+        let Address { host, port, .. } =
+            listed.find(|it| it.protocol.eq_ignore_ascii_case(name))?;
+        let host = if host.is_empty() { host_name() } else { host };
+        let (name, host) = (name.to_owned(), host.to_owned());
         Some(Listener { name, host, port, ..Default::default() })
     };
     let endpoint = |name: &str| {

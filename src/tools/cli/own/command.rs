@@ -8,7 +8,7 @@ use crate::cli::argparse::{Parsed, Program, Stop};
 use crate::cli::options::Exception;
 use crate::cli::{complain, say, tool};
 use crate::client::{ClientError, Cluster};
-use crate::types::NodeId;
+use crate::types::{NodeId, list_entries};
 
 /// The exit code of a command that has not reached its goal.
 pub(in crate::cli) const FAILED: i32 = 1;
@@ -92,8 +92,8 @@ pub(in crate::cli) fn execute(
 
 /// The ids in an option such as `--nodes 1,2`; none without it.
 pub(in crate::cli) fn ids(parsed: &Parsed, option: &str) -> Result<BTreeSet<NodeId>, Failure> {
-    let lists = parsed.values(option).iter().flat_map(|list| list.split(','));
-    lists.map(|text| id(text.trim())).collect()
+    let lists = parsed.values(option).iter().flat_map(|list| list_entries(list));
+    lists.map(id).collect()
 }
 
 /// The id of a node.

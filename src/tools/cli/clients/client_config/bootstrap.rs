@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use super::security::{self, Choice};
 use crate::cli::tool::log_warning;
-use crate::types::host_port;
+use crate::types::{Address, BadAddress, host_port, split_authority};
 
 /// The pause before names are looked up again.
 const LOOKUP_PAUSE: Duration = Duration::from_millis(100);
@@ -16,16 +16,17 @@ const LOOKUP_PAUSE: Duration = Duration::from_millis(100);
 /// protocol: the user must not take the connection for a secure one.
 pub(super) fn addresses(entries: &[String], protocol: Choice) -> Result<Vec<String>, String> {
     let parse = |entry: &String| {
-        let (scheme, host, port) =
-            parts(entry).ok_or_else(|| format!("Invalid url in bootstrap.servers: {entry}"))?;
+        let Address { protocol: scheme, host, port } =
+            Address::parse(entry).map_err(|why| match why {
+                BadAddress::Form => format!("Invalid url in bootstrap.servers: {entry}"),
+                BadAddress::Port => format!("Invalid port in bootstrap.servers: {entry}"),
+            })?;
         if protocol == Choice::Default && security::is_secure(scheme) {
             return Err(format!(
                 "Invalid url in bootstrap.servers: {entry}: set {}, which is PLAINTEXT otherwise",
                 security::PROTOCOL
             ));
         }
-        let port: u16 =
-            port.parse().map_err(|_| format!("Invalid port in bootstrap.servers: {entry}"))?;
         // Java takes a missing host for the local one.
         let host = if host.is_empty() { "localhost" } else { host };
         Ok(host_port(host, port))
@@ -52,7 +53,7 @@ pub(super) fn resolve(
             continue;
         }
         for address in addresses {
-            let host = address.rsplit_once(':').map_or("", |(host, _)| host);
+            let (host, _) = split_authority(address);
             let why = format!(
                 "Couldn't resolve server {address} from bootstrap.servers as DNS resolution failed for {host}"
             );
@@ -61,23 +62,6 @@ pub(super) fn resolve(
         return Err("No resolvable bootstrap urls given in bootstrap.servers".to_owned());
     }
     Ok(())
-}
-
-/// The protocol, which may be missing, the host without brackets, and the digits of the port.
-fn parts(entry: &str) -> Option<(&str, &str, &str)> {
-    let is_word = |text: &str, extra: &str| {
-        text.chars().all(|letter| letter.is_ascii_alphanumeric() || extra.contains(letter))
-    };
-    let (scheme, rest) = match entry.split_once("://") {
-        Some((scheme, rest)) if is_word(scheme, "-%._") => (scheme, rest),
-        Some(_) => return None,
-        None => ("", entry),
-    };
-    let (host, port) = rest.rsplit_once(':')?;
-    let host = host.strip_prefix('[').unwrap_or(host);
-    let host = host.strip_suffix(']').unwrap_or(host);
-    let is_port = !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit());
-    (is_port && is_word(host, "-%._:")).then_some((scheme, host, port))
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use crate::cli::settings;
 use crate::client::offsets::LATEST;
 use crate::client::{ClientError, Cluster, troubles};
 use crate::clock::Clock;
-use crate::types::{Millis, NodeId, Offset, TopicPartition, by_topic};
+use crate::types::{Millis, NodeId, Offset, TopicPartition, by_topic, list_items};
 use crate::wire::api_key::ApiKey;
 use crate::wire::messages::describe_log_dirs::DescribableLogDirTopic;
 use crate::wire::messages::describe_topic_partitions::{
@@ -138,7 +138,7 @@ async fn throttle(cluster: &mut Cluster, place: &TopicPartition, id: NodeId) -> 
     let of_topic = settings::of_topic(cluster, &place.topic, &[THROTTLED]).await.ok()?;
     let listed = of_topic.get(THROTTLED)?.clone()?;
     let own = format!("{}:{id}", place.partition);
-    listed.split(',').find(|one| *one == "*" || one.trim() == own)?;
+    list_items(&listed).find(|one| *one == "*" || *one == own)?;
     let of_broker = settings::of_broker(cluster, id, &[RATE]).await.ok()?;
     of_broker.get(RATE)?.as_ref()?.parse().ok().filter(|rate| *rate < i64::MAX)
 }
