@@ -27,6 +27,7 @@ use std::sync::Arc;
 
 pub use change::check_change;
 pub use login::{ClientExchange, Login};
+pub use oauth::KeyWait;
 pub use scram::ScramCredential;
 
 pub use crate::config::JAAS_FILE;
@@ -315,6 +316,12 @@ impl Exchange {
     /// The same exchange for a client that is authenticated already (KIP-368). Only the texts differ.
     pub fn again(self) -> Self {
         Self { is_again: true, ..self }
+    }
+
+    /// The wait that must come before [`step`](Self::step), if the message has a token with an unknown key.
+    pub fn key_wait(&self, message: &[u8]) -> Option<KeyWait> {
+        let State::OAuth(validator) = &self.state else { return None };
+        validator.key_wait(message)
     }
 
     /// Answers the client's next message.

@@ -25,6 +25,7 @@ mod pem;
 mod pkcs12;
 mod policies;
 mod revocation;
+mod revoked_peer;
 mod rules;
 mod server;
 mod settings;
@@ -41,6 +42,7 @@ mod tests;
 pub use cause::{Cause, cause, explain};
 pub use client::Client;
 pub(crate) use curves::is_es512_signature;
+pub use revoked_peer::PeerChain;
 pub use server::{Ending, Server};
 
 /// The private key in a PEM text, decrypted by `password` if it is encrypted.

@@ -79,6 +79,17 @@ impl Revocations {
         Ok(())
     }
 
+    /// Whether a list in the name of the certificate's issuer has its number. No signature is checked.
+    pub(super) fn mentions(&self, bytes: &[u8]) -> bool {
+        let Some(certificate) = self.0.first().and_then(|_| Certificate::read(bytes)) else {
+            return false;
+        };
+        self.0.iter().any(|list| {
+            list.serials.contains(significant(certificate.serial))
+                && list.issuer == Name::of(&certificate.issuer)
+        })
+    }
+
     /// Whether an authority has revoked the certificate with this number.
     pub(super) fn has(&self, issuer: &Certificate<'_>, serial: &[u8]) -> bool {
         let mut lists = self.0.iter().filter(|list| list.serials.contains(significant(serial)));

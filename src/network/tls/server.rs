@@ -17,7 +17,7 @@ use super::rules::Rules;
 use super::settings::{Files, Settings};
 use super::trust::Trust;
 use super::verifier::ClientCheck;
-use super::{Client, Lookup, host, name, store, suites, trial};
+use super::{Client, Lookup, PeerChain, host, name, store, suites, trial};
 use crate::clock::Clock;
 use crate::der::time;
 use crate::types::Millis;
@@ -144,6 +144,13 @@ impl Server {
             true => Ok(()),
             false => outcomes.pop().unwrap_or(Ok(())),
         }
+    }
+
+    /// The reason why the open connection of a client must end, if its certificate has been revoked.
+    pub fn revocation(&self, chain: &PeerChain) -> Option<String> {
+        let now = Time(self.clock.clone()).current_time()?;
+        let refusal = self.current.load().trust.revocation(chain.certificates(), now)?;
+        Some(super::explain(&std::io::Error::other(rustls::Error::from(refusal))))
     }
 
     /// The user behind a client's certificates: `User:CN=orders,C=CZ`, after the mapping rules. An error says why there

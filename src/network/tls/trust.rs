@@ -18,7 +18,7 @@ use super::path::{self, Peer};
 use super::revocation::Revocations;
 
 /// Further certificates of a peer are not looked at. Java takes no more either.
-const SENT_MAX: usize = 10;
+pub(super) const SENT_MAX: usize = 10;
 /// The signatures that are checked for one peer. Only authorities with equal names make it more than a few.
 const SIGNATURES_MAX: usize = 100;
 
@@ -100,6 +100,18 @@ impl Trust {
             );
             Refusal::new(Cause::UnknownAuthority, text)
         }))
+    }
+
+    /// The reason why a client that was accepted once is refused now, if a revocation list has one of its certificates.
+    pub(super) fn revocation(
+        &self,
+        chain: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Option<Refusal> {
+        let (own, others) = chain.split_first()?;
+        // The whole check decides: the client may have sent a revoked certificate that its path does not need.
+        let is_listed = chain.iter().any(|one| self.revocations.mentions(one));
+        is_listed.then(|| self.check(Peer::Client, own, others, now).err())?
     }
 
     fn check_revocation(

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use crate::error::ErrorCode;
 use crate::principal::Principal;
-use crate::sasl::{Exchange, Failure, Mechanism, Step, Users};
+use crate::sasl::{Exchange, Failure, KeyWait, Mechanism, Step, Users};
 use crate::security::listener::{ListenerSecurity, Logins};
 use crate::types::Millis;
 use crate::wire::api_key::ApiKey;
@@ -186,6 +186,13 @@ impl Authentication {
         let exchange = if before.is_some() { exchange.again() } else { exchange };
         *stage = Stage::Running { mechanism, exchange, framed, again_at };
         Ok(())
+    }
+
+    /// The wait for the keys of an issuer that must come before [`step`](Self::step), if there is one.
+    pub(super) fn key_wait(&self, message: &[u8]) -> Option<KeyWait> {
+        let stage = self.login.as_ref()?.stage.lock();
+        let Stage::Running { exchange, .. } = &*stage else { return None };
+        exchange.key_wait(message)
     }
 
     /// Gives a message of the client to the exchange.

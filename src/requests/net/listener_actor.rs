@@ -26,6 +26,7 @@ use crate::api::authorize;
 use crate::api::context::{Context as ApiContext, ListenerKind, Mute, Session};
 use crate::api::share_end;
 use crate::supervision::{DeathWatch, Stop};
+use crate::tls::PeerChain;
 use crate::transport::{Admission, Detached, Listener, Stream};
 use crate::types::Millis;
 
@@ -259,8 +260,14 @@ async fn serve(
     let settings =
         ConnectionSettings { request_bytes_max: spec.request_bytes_max, idle_max: spec.idle_max };
     let context = spec.context.clone();
+    let revoked = PeerChain::of(stream.peer_certificates())
+        .until_revoked(|chain| spec.security.load().tls.as_ref()?.revocation(chain));
     let connection = Connection::new(stream, spec.context, session.clone(), settings, &spec.limits);
-    log_close(&session, &connection.serve(shutdown).await);
+    tokio::select! {
+        biased;
+        why = revoked => tracing::info!(listener = %session.listener, %peer, why, "connection closed"),
+        closed = connection.serve(shutdown) => log_close(&session, &closed),
+    }
     share_end::disconnected(&context, &session);
 }
 

@@ -80,6 +80,8 @@ impl Keys {
             .any(|key| algorithm.has_signed(&key.public, jwt.signed.as_bytes(), &jwt.signature))
         {
             true => Ok(()),
+            // A token that names no key may have been signed with a newer one.
+            false if id.is_none() && thumbprint.is_none() => Err(NoProof::UnknownKey),
             false => wrong("the signature of the JWT is wrong".to_owned()),
         }
     }

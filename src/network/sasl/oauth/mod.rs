@@ -5,6 +5,7 @@
 //! | `jwt` | takes a token apart |
 //! | `unsecured` | tokens that nobody signed: checks and makes them, by the options of the login module |
 //! | `keys` | the public keys of a JWK set, and signatures |
+//! | `fetched` | keys that come over HTTP, and the wait of a login for new ones |
 //! | `signed` | checks the claims of a signed token |
 //! | `source` | texts from files and over HTTP, and the list of the addresses that may be read |
 //! | `client` | a client's token, and when it needs a new one |
@@ -12,6 +13,7 @@
 
 mod assertion;
 pub(super) mod client;
+mod fetched;
 mod jwt;
 mod keys;
 mod signed;
@@ -19,6 +21,8 @@ mod source;
 #[cfg(test)]
 mod tests;
 mod unsecured;
+
+pub use fetched::KeyWait;
 
 use super::jaas::Module;
 use super::{Identity, Lookup, Mechanism, Refusal};
@@ -47,15 +51,21 @@ struct BadToken {
     /// The scopes that are missing, as Java writes a list.
     scope: Option<String>,
     cause: String,
+    /// Whether the token may be valid, and only the keys to check it are missing.
+    is_temporary: bool,
 }
 
 impl<T: Into<String>> From<T> for BadToken {
     fn from(cause: T) -> Self {
-        Self { scope: None, cause: cause.into() }
+        Self { scope: None, cause: cause.into(), is_temporary: false }
     }
 }
 
 impl BadToken {
+    fn temporary(cause: String) -> Self {
+        Self { is_temporary: true, ..cause.into() }
+    }
+
     /// The error in JSON, with Kafka's spaces.
     fn json(&self) -> String {
         match &self.scope {
@@ -115,6 +125,12 @@ impl Validator {
         }
     }
 
+    /// The wait for newer keys, if the token in a first message needs one.
+    pub(super) fn key_wait(&self, message: &[u8]) -> Option<KeyWait> {
+        let Self::Signed(validator) = self else { return None };
+        validator.key_wait(First::parse(message)?.token)
+    }
+
     pub(super) fn check(&self, message: &[u8], now_ms: Millis) -> Result<Checked, Refusal> {
         let wrong = || Refusal::hidden("the first message of OAUTHBEARER has a wrong form");
         let first = First::parse(message).ok_or_else(wrong)?;
@@ -124,6 +140,9 @@ impl Validator {
         };
         let (name, expires_at_ms) = match result {
             Ok(valid) => valid,
+            Err(bad) if bad.is_temporary => {
+                return Err(Refusal { is_temporary: true, ..Refusal::hidden(bad.cause) });
+            }
             Err(bad) => return Ok(Checked::Invalid { json: bad.json(), cause: bad.cause }),
         };
         if !first.authorization_id.is_empty() && first.authorization_id != name {

@@ -1,32 +1,27 @@
 //! Checks signed tokens: the signature by the keys of the issuer, then the claims as Kafka's `BrokerJwtValidator` does.
 //!
-//! The keys come from a file, which is read again when it changes, or over HTTP. Then [`Validator::refresh`] fetches
-//! them from time to time, and soon after a token has come whose key is unknown. Listeners with the same address share
-//! them, so that a listener with new settings has keys at once.
+//! The keys come from a file, which is read again when it changes, or over HTTP (`fetched`). A token is called invalid
+//! only by keys that are current. Without those the failure is temporary, and the client tries again.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use serde_json::Value;
-use tokio::time::Instant;
 
 use super::BadToken;
+use super::fetched::{Fetched, KeyWait};
 use super::jwt::Jwt;
 use super::keys::{Keys, NoProof};
 use super::source::{Address, Watched, is_on, number, setting};
-use crate::http::{self, Endpoint, Request};
+use crate::http::Endpoint;
 use crate::sasl::Lookup;
 use crate::sasl::jaas::Module;
-use crate::types::Millis;
+use crate::types::{Millis, list_items};
 
 /// The setting with the address of the issuer's keys.
 pub(super) const KEYS_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
 const ANY_AUDIENCE: &str = "sasl.oauthbearer.allow.unverified.audience";
-/// The shortest time between two requests for keys. Tokens with invented keys must not become a flood of requests.
-const PAUSE: Duration = Duration::from_secs(10);
 
 /// The rules of a listener.
 pub(in crate::sasl) struct Validator {
@@ -45,16 +40,6 @@ enum Source {
     Http(Arc<Fetched>),
 }
 
-struct Fetched {
-    endpoint: Endpoint,
-    refresh: Duration,
-    keys: Mutex<Arc<Keys>>,
-    /// Whether a token has come whose key is unknown.
-    is_wanted: AtomicBool,
-    /// The time of the last request. Locked while one is under way.
-    last: tokio::sync::Mutex<Option<Instant>>,
-}
-
 impl Validator {
     pub(super) fn load(module: &Module, settings: Lookup<'_>) -> Result<Self, String> {
         super::check_validator(settings)?;
@@ -69,7 +54,7 @@ impl Validator {
         };
         warn_of_unverified(settings);
         let audiences = setting(settings, "sasl.oauthbearer.expected.audience").unwrap_or_default();
-        let audiences = audiences.split(',').map(str::trim).filter(|audience| !audience.is_empty());
+        let audiences = list_items(&audiences);
         let skew_s = number(settings, "sasl.oauthbearer.clock.skew.seconds", 30)?;
         let claim =
             |key: &str, default: &str| setting(settings, key).unwrap_or_else(|| default.to_owned());
@@ -88,16 +73,22 @@ impl Validator {
     pub(super) fn check(&self, token: &str, now_ms: Millis) -> Result<(String, Millis), BadToken> {
         let jwt = Jwt::parse(token)?;
         let keys = match &self.keys {
-            Source::File(file) => file.get()?,
-            Source::Http(fetched) => fetched.keys.lock().clone(),
+            Source::File(file) => file.get().map_err(BadToken::temporary)?,
+            Source::Http(fetched) => fetched.keys(),
         };
         keys.check(&jwt).map_err(|error| match error {
-            NoProof::Wrong(why) => why,
+            NoProof::Wrong(why) => BadToken::from(why),
             NoProof::UnknownKey => {
-                if let Source::Http(fetched) = &self.keys {
-                    fetched.is_wanted.store(true, Ordering::Release);
+                let why = format!("no key fits the JWT, whose key is {:?}", jwt.header("kid"));
+                match &self.keys {
+                    Source::Http(fetched) if !fetched.is_current() => {
+                        fetched.want();
+                        BadToken::temporary(format!(
+                            "{why}, and the issuer's current keys are not known"
+                        ))
+                    }
+                    _ => why.into(),
                 }
-                format!("no key fits the JWT, whose key is {:?}", jwt.header("kid"))
             }
         })?;
         let expires = self.check_times(&jwt, now_ms)?;
@@ -157,53 +148,14 @@ impl Validator {
     /// Fetches the keys if it is time to. Does nothing if they come from a file, or while another call is under way.
     pub(in crate::sasl) async fn refresh(&self) {
         let Source::Http(fetched) = &self.keys else { return };
-        if let Err(error) = fetched.refresh().await {
-            tracing::warn!(
-                "cannot fetch the keys of OAUTHBEARER from {}: {error}",
-                fetched.endpoint.url
-            );
-        }
-    }
-}
-
-impl Fetched {
-    /// The keys of `endpoint`, which another listener may have.
-    fn shared(endpoint: Endpoint, refresh: Duration) -> Arc<Self> {
-        static ALL: Mutex<Vec<Weak<Fetched>>> = Mutex::new(Vec::new());
-        let mut all = ALL.lock();
-        all.retain(|one| one.strong_count() > 0);
-        let known =
-            all.iter().filter_map(Weak::upgrade).find(|one| one.endpoint.url == endpoint.url);
-        let keys = known.map(|known| known.keys.lock().clone()).unwrap_or_default();
-        let fetched = Arc::new(Self {
-            endpoint,
-            refresh,
-            keys: Mutex::new(keys),
-            is_wanted: AtomicBool::new(false),
-            last: tokio::sync::Mutex::default(),
-        });
-        all.push(Arc::downgrade(&fetched));
-        fetched
+        fetched.refresh().await;
     }
 
-    async fn refresh(&self) -> Result<(), String> {
-        let Ok(mut last) = self.last.try_lock() else { return Ok(()) };
-        let is_wanted = self.is_wanted.load(Ordering::Acquire);
-        let pause = if is_wanted { PAUSE } else { self.refresh.max(PAUSE) };
-        if last.is_some_and(|last| last.elapsed() < pause) {
-            return Ok(());
-        }
-        let request = Request { headers: &[("Accept", "application/json")], body: None };
-        let response = self.endpoint.send(&request, [http::TIMEOUT; 2]).await?;
-        if response.status != 200 {
-            return Err(format!("status {}", response.status));
-        }
-        let text = String::from_utf8(response.body).map_err(|_| "the answer is no text")?;
-        *self.keys.lock() = Arc::new(Keys::parse(&text)?);
-        // Only now: after a failure the next call tries again.
-        *last = Some(Instant::now());
-        self.is_wanted.store(false, Ordering::Release);
-        Ok(())
+    /// The wait for newer keys, if they come over HTTP and none of the known ones fits the token.
+    pub(super) fn key_wait(&self, token: &str) -> Option<KeyWait> {
+        let Source::Http(fetched) = &self.keys else { return None };
+        let is_unknown = fetched.keys().check(&Jwt::parse(token).ok()?) == Err(NoProof::UnknownKey);
+        is_unknown.then(|| KeyWait(fetched.clone()))
     }
 }
 

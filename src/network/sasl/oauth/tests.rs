@@ -508,6 +508,45 @@ async fn keys_over_http() {
     assert_eq!(name(&again, &token), Ok("User:jitka".to_owned()), "listeners share their keys");
 }
 
+/// The first step of a login that waits for keys as listeners do.
+async fn first_step(server: &Server, token: &str) -> Step {
+    let mut exchange = server.begin(Mechanism::OAuthBearer).expect("it is there");
+    let message = first_message(token, &[]);
+    if let Some(wait) = exchange.key_wait(&message) {
+        wait.finish().await;
+    }
+    exchange.step(&message, &Known::default(), NOW)
+}
+
+#[tokio::test]
+async fn a_token_is_invalid_only_by_current_keys() {
+    let issuer = Issuer::new();
+    let (old, new) = (issuer.key_set("old"), issuer.key_set("new"));
+    let (url, mut requests) = endpoint(vec![answer(200, &old), answer(200, &new)]).await;
+    let mut settings = issuer.settings();
+    settings.extend([("sasl.oauthbearer.jwks.endpoint.url", url.clone()), (ALLOWED_URLS, url)]);
+    let server = server(&settings).expect("the settings are right");
+    server.refresh().await;
+    let (valid, invented) = (issuer.token("new", &claims()), issuer.token("other", &claims()));
+    let step = first_step(&server, &valid).await;
+    assert!(matches!(step, Step::Done { .. }), "the first token of a new key: {step:?}");
+    assert_eq!(name(&server, &invented), Err("{\"status\":\"invalid_token\"}".to_owned()));
+    assert_eq!(std::iter::from_fn(|| requests.try_recv().ok()).count(), 2);
+    // The issuer is gone now.
+    let step = first_step(&server, &invented).await;
+    assert!(matches!(&step, Step::Failed(failure) if failure.is_temporary), "{step:?}");
+    assert!(matches!(first_step(&server, &valid).await, Step::Done { .. }), "known keys serve");
+}
+
+#[tokio::test]
+async fn a_missing_file_of_keys_is_a_temporary_failure() {
+    let issuer = Issuer::new();
+    let server = server(&issuer.settings()).expect("the settings are right");
+    std::fs::remove_file(issuer.folder.path().join("keys.json")).expect("it was written");
+    let step = first_step(&server, &issuer.token("one", &claims())).await;
+    assert!(matches!(&step, Step::Failed(failure) if failure.is_temporary), "{step:?}");
+}
+
 #[tokio::test]
 async fn keys_over_https() {
     let issuer = Issuer::new();

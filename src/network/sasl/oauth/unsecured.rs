@@ -82,6 +82,7 @@ impl Validator {
             self.required_scope.iter().find(|required| !scope.contains(&required.as_str()))
         {
             return Err(BadToken {
+                is_temporary: false,
                 scope: Some(format!("[{}]", self.required_scope.join(", "))),
                 cause: format!("the token lacks the scope {missing}"),
             });

@@ -208,6 +208,23 @@ fn revoked_certificates() {
     fs::remove_file(both).expect("it was written");
 }
 
+#[tokio::test(start_paused = true)]
+async fn open_connections_end_when_their_certificate_is_revoked() {
+    let lists = format!("{}, {}", file("house.crl"), file("between.crl"));
+    let lenient = server("node.pem", &[REQUIRED]);
+    let strict = server("node.pem", &[REQUIRED, ("ssl.crl.location", &lists)]);
+    let chain = |name: &str| crate::tls::PeerChain::of(Some(&certificates(name)));
+    assert_eq!(strict.revocation(&chain("node.pem")), None);
+    let checks = std::cell::Cell::new(0);
+    let revoked = chain("client.pem").until_revoked(|chain| {
+        checks.set(checks.get() + 1);
+        if checks.get() < 3 { lenient.revocation(chain) } else { strict.revocation(chain) }
+    });
+    let why = tokio::time::timeout(std::time::Duration::from_secs(60), revoked).await;
+    assert!(why.expect("it ends").contains("CN=client,O=Guide\\, Inc.,C=CZ is revoked"));
+    assert_eq!(checks.get(), 3);
+}
+
 #[test]
 fn a_forged_revocation_list() {
     let path = std::env::temp_dir().join(format!("vltava-list-{}", std::process::id()));

@@ -51,8 +51,8 @@ pub(crate) fn handshake(call: Call, reader: Reader) -> Result<Pending, Refusal> 
 /// Takes one message of the chosen mechanism.
 pub(crate) fn authenticate(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     let request: SaslAuthenticateRequest = decode(&call, reader)?;
-    let step = step(&call.context, &call.session, &request.auth_bytes);
     Ok(Box::pin(async move {
+        let step = step(&call.context, &call.session, &request.auth_bytes).await;
         let head = call.head();
         let refused = |code: ErrorCode, message: String| {
             let response = SaslAuthenticateResponse {
@@ -93,9 +93,9 @@ pub(in crate::api) fn bare(
     message: Bytes,
     began: Instant,
 ) -> Result<Measured, Refusal> {
-    let (step, delay) = (step(context, session, &message), failure_delay(session));
+    let (context, peer, delay) = (context.clone(), session.clone(), failure_delay(session));
     let answer: Pending = Box::pin(async move {
-        match step {
+        match step(&context, &peer, &message).await {
             Ok(Progress::Continue(message) | Progress::Done { message, .. }) => {
                 let mut frame = BytesMut::with_capacity(4 + message.len());
                 frame.put_u32(u32::try_from(message.len()).unwrap_or(u32::MAX));
@@ -113,7 +113,10 @@ pub(in crate::api) fn bare(
     Ok(Measured::new(answer, slot, began, None))
 }
 
-fn step(context: &Context, session: &Session, message: &[u8]) -> Result<Progress, ErrorCode> {
+async fn step(context: &Context, session: &Session, message: &[u8]) -> Result<Progress, ErrorCode> {
+    if let Some(wait) = session.authentication.key_wait(message) {
+        Box::pin(wait.finish()).await;
+    }
     let users = UsersOf { image: context.image(), now_ms: context.clock.now() };
     let now = (Instant::now(), context.clock.now());
     let (mechanism, progress) = session.authentication.step(message, &users, now)?;

@@ -1,0 +1,144 @@
+//! The keys of an issuer that come over HTTP. They are fetched from time to time, and when a token has an unknown key.
+//!
+//! Listeners with the same address start with the same keys, so that a listener with new settings has them at once.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use super::keys::Keys;
+use crate::http::{self, Endpoint, Request};
+
+/// The shortest time between two requests in the background.
+const REFRESH_MIN: Duration = Duration::from_secs(10);
+/// The shortest time between two requests for logins. Tokens with invented keys must not become a flood of requests.
+const PAUSE: Duration = Duration::from_secs(2);
+/// How long a login waits for keys.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+/// How long after a login's request a key that is missing counts as one that the issuer does not have.
+const CURRENT_FOR: Duration = Duration::from_secs(1);
+
+pub(super) struct Fetched {
+    endpoint: Endpoint,
+    refresh: Duration,
+    known: Mutex<Known>,
+    /// Whether a token has come that could not be checked.
+    is_wanted: AtomicBool,
+    /// Locked while a request in the background is under way.
+    refreshing: tokio::sync::Mutex<()>,
+    /// The start of the last request for a login. Locked while one is under way.
+    asked: tokio::sync::Mutex<Option<Instant>>,
+}
+
+#[derive(Default)]
+struct Known {
+    keys: Arc<Keys>,
+    /// The start of the request that has brought the keys.
+    since: Option<Instant>,
+    /// The end of the last request for a login, if it has succeeded.
+    confirmed: Option<Instant>,
+}
+
+/// A login's wait for the current keys of the issuer.
+pub struct KeyWait(pub(super) Arc<Fetched>);
+
+impl KeyWait {
+    /// Ends when the issuer has been asked, or after a few seconds. The exchange then takes the message in any case.
+    pub async fn finish(self) {
+        let (fetched, arrived) = (self.0, Instant::now());
+        let ask = async {
+            let mut asked = fetched.asked.lock().await;
+            // One request serves all logins that have arrived before it.
+            if asked.is_some_and(|at| at > arrived) {
+                return;
+            }
+            sleep_until(asked.map_or(arrived, |at| at + PAUSE)).await;
+            *asked = Some(Instant::now());
+            fetched.known.lock().confirmed = None;
+            if fetched.fetch().await {
+                fetched.known.lock().confirmed = Some(Instant::now());
+            }
+        };
+        // After a timeout the keys are not current, which the check of the token sees.
+        let _ = timeout(WAIT_MAX, ask).await;
+    }
+}
+
+impl Fetched {
+    /// The keys of `endpoint`, which another listener may have.
+    pub(super) fn shared(endpoint: Endpoint, refresh: Duration) -> Arc<Self> {
+        static ALL: Mutex<Vec<Weak<Fetched>>> = Mutex::new(Vec::new());
+        let mut all = ALL.lock();
+        all.retain(|one| one.strong_count() > 0);
+        let other =
+            all.iter().filter_map(Weak::upgrade).find(|one| one.endpoint.url == endpoint.url);
+        let keys = other.map(|other| other.keys()).unwrap_or_default();
+        let fetched = Arc::new(Self {
+            endpoint,
+            refresh,
+            known: Mutex::new(Known { keys, ..Known::default() }),
+            is_wanted: AtomicBool::new(false),
+            refreshing: tokio::sync::Mutex::default(),
+            asked: tokio::sync::Mutex::default(),
+        });
+        all.push(Arc::downgrade(&fetched));
+        fetched
+    }
+
+    pub(super) fn keys(&self) -> Arc<Keys> {
+        self.known.lock().keys.clone()
+    }
+
+    /// Whether the issuer has just confirmed the keys.
+    pub(super) fn is_current(&self) -> bool {
+        self.known.lock().confirmed.is_some_and(|at| at.elapsed() < CURRENT_FOR)
+    }
+
+    /// Has the next [`refresh`](Self::refresh) ask, which waits longer than a login does.
+    pub(super) fn want(&self) {
+        self.is_wanted.store(true, Ordering::Release);
+    }
+
+    /// Fetches the keys if it is time to. After a failure the next call tries again.
+    pub(super) async fn refresh(&self) {
+        let Ok(_refreshing) = self.refreshing.try_lock() else { return };
+        let is_wanted = self.is_wanted.load(Ordering::Acquire);
+        let pause = if is_wanted { REFRESH_MIN } else { self.refresh.max(REFRESH_MIN) };
+        let since = self.known.lock().since;
+        if since.is_none_or(|since| since.elapsed() >= pause) {
+            self.fetch().await;
+        }
+    }
+
+    /// Whether the issuer has answered with keys.
+    async fn fetch(&self) -> bool {
+        let began = Instant::now();
+        let keys = match self.request().await {
+            Ok(keys) => Arc::new(keys),
+            Err(error) => {
+                let url = &self.endpoint.url;
+                tracing::warn!("cannot fetch the keys of OAUTHBEARER from {url}: {error}");
+                return false;
+            }
+        };
+        let mut known = self.known.lock();
+        // A slow answer must not replace that to a later request.
+        if known.since <= Some(began) {
+            (known.keys, known.since) = (keys, Some(began));
+            self.is_wanted.store(false, Ordering::Release);
+        }
+        true
+    }
+
+    async fn request(&self) -> Result<Keys, String> {
+        let request = Request { headers: &[("Accept", "application/json")], body: None };
+        let response = self.endpoint.send(&request, [http::TIMEOUT; 2]).await?;
+        if response.status != 200 {
+            return Err(format!("status {}", response.status));
+        }
+        Keys::parse(&String::from_utf8(response.body).map_err(|_| "the answer is no text")?)
+    }
+}
