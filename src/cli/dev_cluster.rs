@@ -23,7 +23,7 @@ use crate::config::Sources;
 use crate::console::gate;
 use crate::error::Error;
 use crate::node::format::format_if_new;
-use crate::types::host_port;
+use crate::types::{Address, host_port};
 
 /// The most nodes of a development cluster.
 pub(super) const NODES_MAX: u16 = 9;
@@ -33,6 +33,9 @@ const CONTROLLERS_MAX: u16 = 3;
 const START_MAX: Duration = Duration::from_secs(60);
 /// The pause between two checks of the processes.
 const CHECK: Duration = Duration::from_millis(100);
+
+/// The variable that gives a node the process id of its `vltava dev`.
+const PARENT: &str = "DEV_CLUSTER_PID";
 
 const COMMANDS: &str = "\
 commands: stop N, kill N, start N, pause N (it hangs), resume N, nodes; Ctrl-C stops all
@@ -74,6 +77,18 @@ pub(super) fn run(plan: &Plan) -> i32 {
     }
 }
 
+/// In a node of such a cluster, has the kernel kill the node when `vltava dev` is gone, even after `kill -9` and while
+/// the node is paused. False if it is gone already.
+pub(super) fn end_with_parent() -> bool {
+    let Some(parent) = std::env::var(PARENT).ok().and_then(|pid| pid.parse::<u32>().ok()) else {
+        return true;
+    };
+    // It fails only for an invalid signal.
+    #[cfg(target_os = "linux")]
+    let _ = rustix::process::set_parent_process_death_signal(Some(Signal::KILL));
+    std::os::unix::process::parent_id() == parent
+}
+
 /// The ports of the brokers and of the controllers: `port` and those behind it, or free ones for 0.
 fn ports(port: u16, nodes: u16) -> Result<(Vec<u16>, Vec<u16>), Error> {
     let count = nodes * 2;
@@ -104,11 +119,10 @@ fn known_port(port: u16) -> Result<u16, Error> {
 /// Whether an override names a port of the console, the registry or the metrics. Only one node can have it.
 fn is_for_first_node(setting: &str) -> bool {
     let Some((name, value)) = setting.split_once('=') else { return false };
-    let port = value.trim().rsplit(':').next().unwrap_or_default();
     matches!(
         name.trim(),
         "console.listener" | "metrics.prometheus.listener" | "schema.registry.listener"
-    ) && !matches!(port, "" | "0")
+    ) && Address::of_http(value).is_some_and(|address| address.port != 0)
 }
 
 fn url(listener: Option<(&str, u16)>, protocol: &str) -> Option<String> {
@@ -383,6 +397,7 @@ impl Member {
                 command.env_remove(&name);
             }
         }
+        command.env(PARENT, std::process::id().to_string());
         // Ctrl-C reaches only this process, which stops the nodes in order.
         command.process_group(0).stdin(Stdio::null()).stdout(Stdio::null());
         if !self.logs_here {

@@ -19,6 +19,10 @@ const LOG: &str = "info,sled=warn,actix=warn";
 
 /// Runs the node until it is told to stop. The process's exit code.
 pub(super) fn run(arguments: &[String]) -> i32 {
+    if !super::dev_cluster::end_with_parent() {
+        complain("vltava server: the vltava dev that has started this node is gone\n");
+        return 1;
+    }
     let parsed = match parse(arguments) {
         Ok(parsed) => parsed,
         Err(stop) => return unparsed(stop),

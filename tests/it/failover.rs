@@ -114,6 +114,37 @@ fn a_cluster_for_development_lets_its_nodes_be_killed_and_started() {
 }
 
 #[test]
+fn the_nodes_of_a_cluster_for_development_end_when_it_is_killed() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let mut command = vltava();
+    command.args(["dev", "--nodes", "2", "--port", "0", "--dir"]).arg(dir.path());
+    let mut process =
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("a process");
+    let mut input = process.stdin.take().expect("its input");
+    input.write_all(b"pause 2\n").expect("read");
+    let output = BufReader::new(process.stdout.take().expect("its output"));
+    // The welcome names both nodes, and the answer to the command names the paused one again.
+    let pid = |line: String| line.split_once("   process ").map(|(_, pid)| pid.to_owned());
+    let pids: Vec<String> = output.lines().map_while(Result::ok).filter_map(pid).take(3).collect();
+    assert_eq!(pids.len(), 3);
+    process.kill().expect("it runs");
+    process.wait().expect("an end");
+    // A process that has ended has no command line, even before it is reaped.
+    let runs = |pid: &&String| {
+        std::fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|it| !it.is_empty())
+    };
+    let deadline = std::time::Instant::now() + Duration::from_secs(30);
+    while pids.iter().any(|pid| runs(&pid)) && std::time::Instant::now() < deadline {
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    let left: Vec<&String> = pids.iter().filter(runs).collect();
+    if !left.is_empty() {
+        Command::new("kill").arg("-KILL").args(&left).status().expect("a tool");
+    }
+    assert!(left.is_empty(), "these nodes ran on: {left:?}");
+}
+
+#[test]
 fn a_rolling_restart_loses_no_acknowledged_record() {
     let mut cluster = Cluster::combined(3, &["min.insync.replicas=2"]);
     cluster.create("t", 3, 3);

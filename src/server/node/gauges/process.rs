@@ -1,6 +1,9 @@
 //! The process and its disks, as the system reports them. Series that the system does not offer are left out.
 
+use std::sync::OnceLock;
+
 use super::family;
+use crate::clock::Clock;
 use crate::config::Config;
 use crate::log::manager::LogManager;
 use crate::metrics::{Family, Sample};
@@ -40,10 +43,12 @@ fn process() -> Vec<Family> {
     if let Some(threads) = fields.get(17) {
         families.push(Family::gauge("process_threads", "Threads.", *threads));
     }
-    // The time of the start counts from that of the system, which is the line `btime`.
-    let boot = std::fs::read_to_string("/proc/stat").unwrap_or_default();
-    let boot = boot.lines().find_map(|line| line.strip_prefix("btime ")?.parse::<f64>().ok());
-    if let (Some(boot), Some(ticks)) = (boot, fields.get(19)) {
+    if let Some(ticks) = fields.get(19) {
+        // The fallback moves by a second between two readings, which would look like a restart.
+        static BOOT: OnceLock<f64> = OnceLock::new();
+        let boot = BOOT.get_or_init(|| {
+            boot_seconds(&std::fs::read_to_string("/proc/stat").unwrap_or_default())
+        });
         families.push(Family::gauge(
             "process_start_time_seconds",
             "When the process was started, in seconds since 1970.",
@@ -58,6 +63,14 @@ fn process() -> Vec<Family> {
         families.push(Family::gauge("process_max_fds", "Files that may be open.", max as f64));
     }
     families
+}
+
+/// The start of the system in seconds since 1970, by the text of `/proc/stat`. systemd's `ProcSubset=pid` hides that file.
+fn boot_seconds(stat: &str) -> f64 {
+    let stated = stat.lines().find_map(|line| line.strip_prefix("btime ")?.parse().ok());
+    stated.unwrap_or_else(|| {
+        (Clock::System.now() / 1000) as f64 - rustix::system::sysinfo().uptime as f64
+    })
 }
 
 /// Bytes that the process has had read from disks and written to them. What the page cache has answered is not among
@@ -130,4 +143,18 @@ fn cordoned(logs: &LogManager, config: &Config) -> [Family; 2] {
             samples,
         ),
     ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_start_of_the_system_is_known_without_proc_stat() {
+        assert_eq!(boot_seconds("cpu 1\nbtime 17\n").to_string(), "17");
+        let uptime = std::fs::read_to_string("/proc/uptime").expect("the system has it");
+        let uptime: f64 = uptime.split(' ').next().and_then(|it| it.parse().ok()).expect("seconds");
+        let expected = (Clock::System.now() / 1000) as f64 - uptime;
+        assert!((boot_seconds("") - expected).abs() < 60.0);
+    }
 }
