@@ -19,6 +19,8 @@ mod reading;
 mod restore;
 mod save;
 mod schemas;
+#[cfg(test)]
+mod tests;
 mod tiered;
 mod writing;
 

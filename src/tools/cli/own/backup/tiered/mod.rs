@@ -210,8 +210,8 @@ async fn list(
             tell(format!("{name}, with the id {id}:"));
             for partition in partitions {
                 let at = TopicPartition::new(name.clone(), *partition);
-                let Survey { plan, mut notes, modified, .. } =
-                    Survey::read(archive, &at, *id, newest_bytes).await?;
+                let survey = Survey::read(archive, &at, *id, newest_bytes).await?;
+                let (gaps, Survey { plan, mut notes, modified, .. }) = (survey.gaps(), survey);
                 let parts = plan.parts();
                 if let (Some(first), Some(last)) = (parts.first(), parts.last()) {
                     let (from, to, bytes) =
@@ -221,8 +221,7 @@ async fn list(
                         "  {at}: offsets {from} to {to}, {bytes} bytes, last written {time}"
                     ));
                 }
-                let gaps = parts.windows(2).map(|two| two[0].offsets.end..two[1].offsets.start);
-                notes.extend(gaps.filter(|gap| !gap.is_empty()).map(|gap| plan::missing(&gap)));
+                notes.extend(gaps.iter().map(plan::missing));
                 notes.iter().for_each(|note| tell(format!("  {at}: {note}")));
             }
         }
@@ -316,7 +315,10 @@ async fn fill_node(
                 let is_filled = proof::is_filled(archive, &survey, &dir.path).await?;
                 let has = if is_filled { "has" } else { "lacks" };
                 tell(format!("left as it is: {why}. It {has} the records of its copies"));
-                is_whole &= is_filled;
+                if survey.lacks_offsets() {
+                    tell(proof::INCOMPLETE.to_owned());
+                }
+                is_whole &= is_filled && !survey.lacks_offsets();
             }
         }
     }

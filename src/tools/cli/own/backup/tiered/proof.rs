@@ -16,6 +16,8 @@ use crate::log::scan::Scanner;
 use crate::types::{Offset, TopicPartition};
 use crate::wire::records::{BatchHeader, split};
 
+pub(super) const INCOMPLETE: &str = "copies are damaged or missing: --list names them";
+
 /// Calls `see` with each batch in `dir`, from the segment with `from` on. Fails at a damaged one.
 pub(super) fn scan(
     dir: &Path,
@@ -99,7 +101,7 @@ pub(super) async fn problem_in_cluster(
     survey: &Survey,
 ) -> Result<Option<String>, Failure> {
     let (parts, Some(wanted)) = (survey.plan.parts(), sample(archive, survey).await?) else {
-        return Ok(survey.has_damage.then(|| "it has no sound copy".to_owned()));
+        return Ok(survey.has_damage.then(|| INCOMPLETE.to_owned()));
     };
     let (start, end) = (offset(cluster, at, EARLIEST).await?, offset(cluster, at, LATEST).await?);
     let first = match Reader::new(at).fetch(cluster, wanted.base_offset, 1).await {
@@ -118,6 +120,6 @@ pub(super) async fn problem_in_cluster(
             copied.end - 1
         ))
     } else {
-        None
+        survey.lacks_offsets().then(|| INCOMPLETE.to_owned())
     })
 }

@@ -40,6 +40,18 @@ pub(super) const fn is_damage(error: &Error) -> bool {
 }
 
 impl Survey {
+    /// The offsets between the copies that none of them has.
+    pub(super) fn gaps(&self) -> Vec<Range<Offset>> {
+        let parts = self.plan.parts();
+        let between = parts.windows(2).map(|two| two[0].offsets.end..two[1].offsets.start);
+        between.filter(|gap| !gap.is_empty()).collect()
+    }
+
+    /// Whether offsets are missing, or may be.
+    pub(super) fn lacks_offsets(&self) -> bool {
+        self.has_damage || !self.gaps().is_empty()
+    }
+
     pub(super) async fn read(
         archive: &Archive,
         at: &TopicPartition,
