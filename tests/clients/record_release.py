@@ -9,9 +9,11 @@ import time
 from contextlib import closing
 from pathlib import Path
 
+import released_cluster
 import released_commands
 import released_data
 import released_offers
+from released_cluster import DataCluster
 from released_data import DataNode
 from released_offers import RELEASES, Controller, Offers, lines_of
 
@@ -20,6 +22,7 @@ HEADS = {
     "settings": "The keys of nodes, topics, groups and client metrics.",
     "apis": "The versions of APIs and the levels of features, at the listeners of a broker and of a controller.",
     "paths": "HTTP paths, with the status, the type and the upper fields of their answers.",
+    "paths-of-cluster": "Paths of the schema registry and of REST, and reports about mirrors, with their fields.",
     "reports": "Our own commands for programs, with their exit codes and the upper fields of their JSON.",
     "metrics": "The series of a node that is broker and controller, with their labels and types.",
     "metrics-of-controller": "The series of a node that is a controller alone.",
@@ -28,16 +31,17 @@ HEADS = {
     "variables": "Variables of the environment. A name that ends with _ is a prefix, and * is any text.",
     "contents": "The contents of the directory `data` in data.tar.xz, as the release serves them.",
     "contents-of-backup": "The contents of a new node after the release has restored `backup` of data.tar.xz.",
+    "contents-of-cluster": "The contents of the nodes and the store in cluster.tar.xz, as the release serves them.",
 }
 PACKED_BYTES_MAX = 300_000
 
 
-def pack(folder: Path, archive: Path) -> None:
+def pack(folder: Path, parts: list[str], archive: Path) -> None:
     def without_owner(entry: tarfile.TarInfo) -> tarfile.TarInfo:
         return entry.replace(uid=0, gid=0, uname="", gname="", mtime=int(entry.mtime), deep=False)
 
     with tarfile.open(archive, "w:xz") as packed:
-        for name in ("data", "backup"):
+        for name in parts:
             packed.add(folder / name, name, filter=without_owner)
     whole = lzma.decompress(archive.read_bytes())
     assert archive.stat().st_size < PACKED_BYTES_MAX
@@ -65,13 +69,20 @@ def observe(release: Path, folder: Path) -> tuple[dict[str, list[str]], dict[str
             offers["metrics"] = released_offers.series(node.metrics)
             offers["metrics-of-controller"] = released_offers.series(controller.metrics)
     contents["contents-of-backup"] = released_data.restored_contents(folder / "restored", folder / "backup")
+    released_cluster.unpack(release, folder / "cluster")
+    with closing(DataCluster(folder / "cluster").start()) as cluster:
+        contents["contents-of-cluster"] = sorted(released_cluster.contents(cluster))
+        offers["paths-of-cluster"] = released_cluster.offers(cluster)
+        released_cluster.go_on(cluster)
     return contents, offers
 
 
 def record(release: Path, checkout: Path, folder: Path) -> None:
     release.mkdir(parents=True, exist_ok=True)
     released_data.write(folder / "written")
-    pack(folder / "written", release / "data.tar.xz")
+    pack(folder / "written", ["data", "backup"], release / "data.tar.xz")
+    released_cluster.write(folder / "cluster")
+    pack(folder / "cluster", released_cluster.PARTS, release / released_cluster.ARCHIVE)
     lists, offers = observe(release, folder / "first")
     # Lines that depend on luck would make the tests fail by luck.
     for run in ("second", "third"):

@@ -80,7 +80,7 @@ def working(command: str, options: set[str]) -> set[str] | None:
     """The same without those that have got or lost a value: a parser may take the next word for it, or skip it."""
     name, _, sub = command.partition(" ")
     # Some commands look at the name of the sub-command only after their options.
-    if sub and help_of(command) == help_of(name) and not re.search(rf"[{{,]{sub}[,}}]", help_of(name)):
+    if sub and help_of(command) == help_of(name) and not re.search(rf"[{{,]{sub}[,}}]|\] {sub}\n", help_of(name)):
         return None
     today = options_in(help_of(command))
     changed = {option.removesuffix("=") if option.endswith("=") else option + "=" for option in today}

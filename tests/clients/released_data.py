@@ -7,6 +7,7 @@ import base64
 import subprocess
 import tarfile
 import uuid
+from abc import ABC, abstractmethod
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -45,34 +46,20 @@ ACCEPT, RELEASE, REJECT = 1, 2, 3
 SOFTWARE = {"client_software_name": "tests", "client_software_version": "1"}
 
 
-class DataNode(Node):
-    """A node on `folder/data`, with the master keys, a listener for users, metrics and the console."""
+class Client(ABC):
+    """Tools, requests and clients for the broker at `address`."""
 
-    def __init__(self, folder: Path, *settings: str) -> None:
-        self.folder, self.data = folder, folder / "data"
-        folder.mkdir(exist_ok=True)
-        keys = folder / "master-keys"
-        keys.write_text("".join(f"{name} = {base64.b64encode(key).decode()}\n" for name, key in MASTER_KEYS.items()))
-        keys.chmod(0o600)
-        self.users, self.metrics, self.console = free_ports(3)
-        super().__init__(
-            str(self.data),
-            f"listeners=PLAINTEXT://127.0.0.1:0,USERS://127.0.0.1:{self.users},CONTROLLER://127.0.0.1:0",
-            f"metrics.prometheus.listener=127.0.0.1:{self.metrics}",
-            f"console.listener=127.0.0.1:{self.console}",
-            f"encryption.keys.location={keys}",
-            *SETTINGS,
-            *settings,
-        )
+    address: str
 
-    def close(self) -> None:
-        self.end()
+    @abstractmethod
+    def port(self) -> int: ...
 
-    def tool(self, command: str, *more: str) -> None:
+    def tool(self, command: str, *more: str) -> str:
         name, *words = command.split()
         line = [binary(), name, "--bootstrap-server", self.address, *words, *more]
         done = subprocess.run(line, capture_output=True, text=True, timeout=60, check=False)
         assert done.returncode == 0, f"{command}: {done.stdout}{done.stderr}"
+        return done.stdout
 
     def ask(self, name: str, version: int, **fields: Any) -> Fields:
         """The first response without an error code: coordinators load their partitions when they are first asked."""
@@ -102,6 +89,30 @@ class DataNode(Node):
 
     def topics(self) -> dict[str, Fields]:
         return {topic["name"]: topic for topic in self.ask("Metadata", 12, topics=None)["topics"]}
+
+
+class DataNode(Node, Client):
+    """A node on `folder/data`, with the master keys, a listener for users, metrics and the console."""
+
+    def __init__(self, folder: Path, *settings: str) -> None:
+        self.folder, self.data = folder, folder / "data"
+        folder.mkdir(exist_ok=True)
+        keys = folder / "master-keys"
+        keys.write_text("".join(f"{name} = {base64.b64encode(key).decode()}\n" for name, key in MASTER_KEYS.items()))
+        keys.chmod(0o600)
+        self.users, self.metrics, self.console = free_ports(3)
+        super().__init__(
+            str(self.data),
+            f"listeners=PLAINTEXT://127.0.0.1:0,USERS://127.0.0.1:{self.users},CONTROLLER://127.0.0.1:0",
+            f"metrics.prometheus.listener=127.0.0.1:{self.metrics}",
+            f"console.listener=127.0.0.1:{self.console}",
+            f"encryption.keys.location={keys}",
+            *SETTINGS,
+            *settings,
+        )
+
+    def close(self) -> None:
+        self.end()
 
 
 def unpack(release: Path, folder: Path) -> None:
@@ -260,7 +271,7 @@ def acquire(node: DataNode, verdicts: list[Fields]) -> list[Fields]:
     return acquired
 
 
-def records(node: DataNode, partitions: dict[str, int], isolation: str) -> Iterator[str]:
+def records(node: Client, partitions: dict[str, int], isolation: str) -> Iterator[str]:
     left = {(topic, index) for topic, count in partitions.items() for index in range(count)}
     settings = {"isolation.level": isolation, "enable.partition.eof": True, "check.crcs": True}
     with closing(node.consumer("lister", settings)) as consumer:
@@ -277,7 +288,7 @@ def records(node: DataNode, partitions: dict[str, int], isolation: str) -> Itera
             yield f"{isolation} {place} | {one.timestamp()[1]} | {one.key()} | {one.value()} | {headers}"
 
 
-def settings_of(node: DataNode, kind: str, code: int, name: str) -> Iterator[str]:
+def settings_of(node: Client, kind: str, code: int, name: str) -> Iterator[str]:
     resource = {"resource_type": code, "resource_name": name, "configuration_keys": None}
     # The sources of values that were set for this very resource.
     own = {TOPIC: 1, BROKER: 2 if name else 3, CLIENT_METRICS: 7, GROUP: 8}[code]

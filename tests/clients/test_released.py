@@ -10,9 +10,11 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
+import released_cluster
 import released_commands
 import released_data
 import released_offers
+from released_cluster import DataCluster
 from released_data import DataNode
 from released_offers import RELEASES, TOP, Controller, Offers, lacking, lines_of, offers_of, read_lines
 
@@ -117,3 +119,12 @@ def test_the_backup_is_restored_whole(release: Path, tmp_path: Path) -> None:
     released_data.unpack(release, tmp_path)
     restored = released_data.restored_contents(tmp_path / "restored", tmp_path / "backup")
     assert restored == read_lines(release / "contents-of-backup.txt")
+
+
+@pytest.mark.parametrize("name", sorted(file.parent.name for file in RELEASES.glob(f"*/{released_cluster.ARCHIVE}")))
+def test_the_cluster_is_served_whole_and_goes_on(name: str, tmp_path: Path) -> None:
+    released_cluster.unpack(RELEASES / name, tmp_path)
+    with closing(DataCluster(tmp_path).start()) as cluster:
+        assert sorted(released_cluster.contents(cluster)) == read_lines(RELEASES / name / "contents-of-cluster.txt")
+        check(RELEASES / name, "paths-of-cluster", lambda: released_cluster.offers(cluster))
+        released_cluster.go_on(cluster)
