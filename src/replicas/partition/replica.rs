@@ -246,7 +246,7 @@ impl Replica {
         let (leads, epoch) = self.view.leadership();
         // The log notes this epoch. A mirror's source may use the same number, and hide where two replicas part.
         let leader_epoch = (leads && !self.settings().is_mirrored).then_some(epoch);
-        Owner { topic_id: Some(self.id.topic_id), leader_epoch }
+        Owner { topic_id: Some(self.id.topic_id), leader_epoch, is_alone: self.is_alone() }
     }
 
     /// Whether its log has failed.

@@ -110,6 +110,9 @@ pub mod txn_index;
 // Walks over the batches of a file.
 pub mod scan;
 
+// Keeps the records behind a damaged batch of the only replica.
+mod rescue;
+
 // Finds the sound batches of a damaged file.
 pub mod salvage;
 

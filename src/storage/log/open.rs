@@ -49,6 +49,8 @@ pub struct Owner {
     pub topic_id: Option<TopicId>,
     /// The epoch of the leader that opens the log. It begins at the log's end, even if the leader never writes.
     pub leader_epoch: Option<LeaderEpoch>,
+    /// Whether the partition has no other replica, which could bring back what recovery cuts.
+    pub is_alone: bool,
 }
 
 impl Log {

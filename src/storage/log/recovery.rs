@@ -2,7 +2,8 @@
 //!
 //! After a clean stop nothing is checked: the end of the log is read, and the last producers' snapshot. After any other
 //! stop the records above the recovery point are checked: the log ends at the first damaged batch, and everything
-//! behind it is removed. Indexes, leader epochs and producers are rebuilt for that part only.
+//! behind it is removed, or kept beside the only replica's log (`rescue`). Indexes, leader epochs and producers are
+//! rebuilt for that part only.
 //!
 //! ```text
 //! ├── trusted: synced before ──┤├── checked: crc, order, epochs ──┤✂ removed: torn, or behind a torn batch
@@ -33,6 +34,7 @@ use super::old_format;
 use super::open::or_later;
 use super::producers::{Marker, Producers, marker, snapshot};
 use super::rebuild::rebuild_producers;
+use super::rescue::rescue;
 use super::rewrite::rewrite;
 use super::scan::{Bad, Found, Scanner};
 use super::segment::{Newest, Place, Segment};
@@ -430,6 +432,7 @@ impl Loading<'_> {
                 continue;
             };
             tracing::warn!(path = %segment.path(names::LOG).display(), offset, %why, "the log ends here");
+            self.rescue_behind(at, offset)?;
             let kept = segment.size();
             // Durably, like any truncation.
             segment.cut(kept, true)?;
@@ -446,6 +449,20 @@ impl Loading<'_> {
             break;
         }
         Ok(offset)
+    }
+
+    /// Keeps the sound records behind the damage at `offset` in the segment `at`, if no other replica has them.
+    fn rescue_behind(&self, at: usize, offset: Offset) -> Result<(), Error> {
+        if !self.options.owner.is_alone {
+            return Ok(());
+        }
+        let (damaged, later) = (&self.segments[at], &self.segments[at + 1..]);
+        let rescued = rescue(self.place, damaged, offset, later, self.options.now);
+        if let Some(folder) = rescued.map_err(Error::io(damaged.path(names::LOG).display()))? {
+            tracing::error!(folder = %folder.display(), offset,
+                "records behind a damaged batch have left the log: read them with `vltava dump-log`, and remove the folder");
+        }
+        Ok(())
     }
 
     /// The first offset that is missing between records that end at `end` and others that begin at `next`. Those below

@@ -210,3 +210,26 @@ fn a_removed_segment_that_is_back_after_a_power_loss_hides_no_records() {
         }
     }
 }
+
+#[test]
+fn the_only_replica_keeps_the_sound_records_behind_a_flipped_bit() {
+    let files = memory();
+    let mut log = open(&files, small());
+    for _ in 0..20 {
+        append(&mut log, batch(1, 60, NOW)).unwrap();
+    }
+    let third = 2 * batch(1, 60, NOW).len() as u64;
+    files.flip_bit(&dir().join(names::file(0, names::LOG)), 8 * (third + 100)).unwrap();
+    let files = files.after_kill();
+    let owner = Owner { is_alone: true, ..Owner::default() };
+    let options = OpenOptions { owner, now: NOW, ..OpenOptions::default() };
+    assert_eq!(open_with(&files, small(), &options).log_end_offset(), 2);
+
+    let folder = dir().join(format!("damaged.{NOW}"));
+    let mut kept = files.list(&folder).unwrap();
+    kept.sort();
+    let bytes: Vec<u8> =
+        kept.iter().flat_map(|entry| files.read(&folder.join(&entry.name)).unwrap()).collect();
+    let offsets: Vec<_> = split(&bytes).map(|batch| batch.unwrap().header().base_offset).collect();
+    assert_eq!(offsets, Vec::from_iter(3..20));
+}

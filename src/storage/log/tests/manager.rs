@@ -311,7 +311,7 @@ fn interrupted_compactions_are_finished_or_undone() {
 fn a_new_directory_is_whole_or_not_there() {
     let at = TopicPartition::new("t", 0);
     let id = crate::types::Uuid::ONE;
-    let owner = Owner { topic_id: Some(id), leader_epoch: Some(4) };
+    let owner = Owner { topic_id: Some(id), leader_epoch: Some(4), ..Owner::default() };
     let opened = |manager: &LogManager| {
         manager.open_log(0, PartitionView::new(at.clone()), Arc::new(small()), owner, NOW)
     };

@@ -90,7 +90,7 @@ impl<'a> Target<'a> {
 
     /// Makes the new log in `dir`.
     fn open(&self, dir: &Path, log_start_offset: Offset, now: Millis) -> Result<Log, Failure> {
-        let owner = Owner { topic_id: Some(self.id), leader_epoch: None };
+        let owner = Owner { topic_id: Some(self.id), ..Owner::default() };
         let (encryption_key, keys) = self.master.clone().unzip();
         let master_keys = keys.unwrap_or_default();
         let options =
