@@ -190,6 +190,20 @@ groups:
           summary: "{{ $value }} partitions of the cluster mirror {{ $labels.mirror }} have failed"
           description: "`vltava cluster-mirrors --describe` has the reason. They copy nothing until --recover."
 
+      - alert: VltavaMirrorHasCutRecords
+        expr: sum by (mirror, topic) (increase(vltava_mirror_cut_records_total[1h])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The cluster mirror {{ $labels.mirror }} has cut records of {{ $labels.topic }}"
+          description: "They stay on the leader's disk for a day. `vltava cluster-mirrors --describe` says where."
+
+      - alert: VltavaMirrorHasMissedRecords
+        expr: sum by (mirror, topic) (increase(vltava_mirror_missed_records_total[1h])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The source of {{ $labels.mirror }} has deleted records of {{ $labels.topic }} before they were copied"
+          description: "The mirror was paused or behind for longer than the source keeps records. It goes on without them."
+
       - alert: VltavaMirrorCopierFails
         expr: sum by (mirror, part) (increase(vltava_mirror_copier_failures_total[5m])) > 0
         for: 10m

@@ -84,6 +84,9 @@ tests:
       - {series: 'vltava_mirror_lag_seconds{mirror="well",topic="u",partition="0"}', values: "1x60"}
       - {series: 'vltava_mirror_partitions{mirror="failed",state="FAILED"}', values: "2x60"}
       - {series: 'vltava_mirror_partitions{mirror="well",state="MIRRORING"}', values: "1x60"}
+      - {series: 'vltava_mirror_cut_records_total{mirror="cut",topic="w",partition="0"}', values: "0x20 5x40"}
+      - {series: 'vltava_mirror_cut_records_total{mirror="well",topic="u",partition="0"}', values: "0x60"}
+      - {series: 'vltava_mirror_missed_records_total{mirror="late",topic="x",partition="0"}', values: "0x20 5x40"}
     promql_expr_test:
       - expr: count by (alertname, mirror) (ALERTS{alertstate="firing", alertname=~"VltavaMirror.*"})
         eval_time: 27m
@@ -91,6 +94,8 @@ tests:
           - {labels: '{alertname="VltavaMirrorLagsInRecords", mirror="slow"}', value: 1}
           - {labels: '{alertname="VltavaMirrorLagsInSeconds", mirror="away"}', value: 1}
           - {labels: '{alertname="VltavaMirrorHasFailed", mirror="failed"}', value: 1}
+          - {labels: '{alertname="VltavaMirrorHasCutRecords", mirror="cut"}', value: 1}
+          - {labels: '{alertname="VltavaMirrorHasMissedRecords", mirror="late"}', value: 1}
 
   - name: remote storage is away
     interval: 1m

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use vltava_network::client::cluster::CoordinatorKind;
 use vltava_network::client::mirrors::link::Link;
-use vltava_network::client::mirrors::state::{Described, Phase, State};
+use vltava_network::client::mirrors::state::{Described, Loss, Phase, State};
 use vltava_network::client::mirrors::{self, Action, Start};
 use vltava_network::client::{self, ClientError, requests};
 use vltava_protocol::error::ErrorCode;
@@ -14,6 +14,8 @@ use vltava_protocol::wire::records::BatchBuilder;
 
 use super::cluster::Cluster;
 use super::live::until;
+
+mod losses;
 
 fn ask<T>(
     cluster: &Cluster,
@@ -171,7 +173,7 @@ fn a_topic_is_mirrored_fails_over_and_comes_back() {
     link(&east, &west);
     until("only those records would go", || {
         let lost = ask(&east, async |it| mirrors::preview(it, "other", "t").await);
-        lost.is_ok_and(|lost| lost == BTreeMap::from([(0, 3)]))
+        lost.is_ok_and(|lost| lost == BTreeMap::from([(0, Loss { tail: 3, ..Loss::default() })]))
     });
     let refusal = start(&east, false).expect_err("records would go");
     assert_eq!(refusal.code(), Some(ErrorCode::PolicyViolation));

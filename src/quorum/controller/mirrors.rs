@@ -205,8 +205,9 @@ fn decide_phase(image: &Image, resource: &AlterConfigsResource, action: &str) ->
         ("stop-now", Mirroring | Paused | Draining) => after.phase = Sealing,
         ("stop" | "stop-now", Sealing | Stopped) => {}
         ("recover", Mirroring | Paused | Draining) => {
-            after.may_cut |= is_on(entry_of(resource, TRUNCATE));
-            records = change_all(image, topic, |stored| Stored { failure: None, ..stored });
+            let truncate = is_on(entry_of(resource, TRUNCATE));
+            after.may_cut |= truncate;
+            records = change_all(image, topic, |stored| stored.recovered(truncate));
         }
         ("pause" | "resume" | "recover", phase) => {
             let phase = phase.name();
@@ -375,12 +376,12 @@ impl Machine {
         records.push(set_mirror(topic.id, &mirror));
         for (partition, _) in topic.partitions.iter() {
             let text = planned.next().and_then(|config| config.value.as_deref());
-            let keep = Stored::decode(text.unwrap_or_default()).keep;
-            if keep.is_none() {
+            let stored = Stored::decode(text.unwrap_or_default()).planned();
+            if stored.keep.is_none() {
                 return Err(just_changed(name));
             }
-            records.push(set_stored(topic.id, partition, &Stored { keep, ..Stored::default() }));
-            let cut = keep.map(|keep| keep.offset.to_string());
+            records.push(set_stored(topic.id, partition, &stored));
+            let cut = stored.keep.map(|keep| keep.offset.to_string());
             records.push(set(mirrors::cut_key(topic.id, partition), cut));
         }
         Ok(records)

@@ -17,6 +17,7 @@
 //!   leader-epoch-checkpoint          the first offset of each leader epoch
 //!   encryption-keys                  the data keys of encrypted segments; missing if there are none
 //!   partition.metadata               the topic's id
+//!   cut.1767225600000/               records that a mirror has cut, for a day
 //! ```
 //!
 //! The log directory above has four checkpoint files for all partitions ([`checkpoint`]), the lock, `meta.properties`,
@@ -196,6 +197,9 @@ mod rewrite;
 
 // Cuts a log at its end.
 mod truncate;
+
+// Keeps the records that a mirror cuts for a day.
+pub mod aside;
 
 // Checks the batches and the indexes of a copy in remote storage.
 pub mod copy;

@@ -20,6 +20,8 @@ pub const SYNC_MS: &str = "mirror.sync.interval.ms";
 pub const QUOTAS: &str = "mirror.quotas.enable";
 /// Whether schemas are copied.
 pub const SCHEMAS: &str = "mirror.schemas.enable";
+/// Whether a mirror cuts the records that its source has lost, instead of failing.
+pub const FOLLOW_LOSSES: &str = "mirror.follow.source.losses";
 /// The topic of the source's schema registry.
 pub const SCHEMAS_TOPIC: &str = "mirror.schemas.topic";
 /// The address and the principal of the user with whose rights the copier writes. Brokers set it, and never list it.
@@ -111,6 +113,46 @@ pub fn remote_kind<'a>(setting: impl Fn(&str) -> Option<&'a str>) -> Option<&'st
     REMOTE_SWITCHES.into_iter().find(|(key, _)| is_on(key)).map(|(_, kind)| kind)
 }
 
+/// The regular expressions of a list. A comma within brackets of any kind, or in a quotation, is part of its expression.
+fn expressions(list: &str) -> Vec<&str> {
+    let (mut found, mut from, mut at) = (Vec::new(), 0, 0);
+    // The end of the innermost brackets is the last.
+    let mut open: Vec<char> = Vec::new();
+    while let Some(letter) = list[at..].chars().next() {
+        at += letter.len_utf8();
+        let (rest, is_in_class) = (&list[at..], open.last() == Some(&']'));
+        let through = |end: &str| rest.find(end).map_or(rest.len(), |at| at + end.len());
+        match letter {
+            '\\' if rest.starts_with('Q') => at += through("\\E"),
+            '\\' => at += rest.chars().next().map_or(0, char::len_utf8),
+            '[' if is_in_class && rest.starts_with(':') && rest.contains(":]") => {
+                at += through(":]")
+            }
+            _ if open.last() == Some(&letter) => drop(open.pop()),
+            _ if is_in_class => {}
+            '[' => {
+                open.push(']');
+                // A bracket that comes first is a member.
+                at += ["]", "^]"].iter().find(|it| rest.starts_with(**it)).map_or(0, |it| it.len());
+            }
+            '(' => open.push(')'),
+            // Any other brace stands for itself.
+            '{' if rest
+                .trim_start_matches(|it: char| it.is_ascii_digit() || it == ',')
+                .starts_with('}') =>
+            {
+                at += through("}");
+            }
+            ',' if open.is_empty() => {
+                found.push(&list[from..at - 1]);
+                from = at;
+            }
+            _ => {}
+        }
+    }
+    found.into_iter().chain([&list[from..]]).map(str::trim).filter(|it| !it.is_empty()).collect()
+}
+
 /// A choice of names by regular expressions.
 #[derive(Debug)]
 pub struct Filter {
@@ -136,13 +178,17 @@ impl Link {
     pub fn filter(&self, kind: &str) -> Filter {
         let patterns = |end: &str, default: &str| -> Vec<re2::Pattern> {
             let list = self.get(&format!("mirror.{kind}.{end}")).unwrap_or(default);
-            items(list).filter_map(|item| re2::compile(item).ok()).collect()
+            // Earlier releases split at each comma, and may have stored a list that compiles only in that way.
+            let whole: Result<_, _> = expressions(list).into_iter().map(re2::compile).collect();
+            whole.unwrap_or_else(|_| {
+                items(list).filter_map(|item| re2::compile(item).ok()).collect()
+            })
         };
         let included = if matches!(kind, "topics" | "remote.topics" | "acls") { "" } else { ".*" };
         Filter { include: patterns("include", included), exclude: patterns("exclude", "") }
     }
 
-    /// Whether [`QUOTAS`] or [`SCHEMAS`] is switched on.
+    /// Whether [`QUOTAS`], [`SCHEMAS`] or [`FOLLOW_LOSSES`] is switched on.
     pub fn is_on(&self, key: &str) -> bool {
         self.get(key).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
     }
@@ -206,12 +252,13 @@ impl Link {
                 .then_some(())
                 .ok_or(format!("{key} must be a number from {least} on."));
         }
-        if [QUOTAS, SCHEMAS].contains(&key) {
+        if [QUOTAS, SCHEMAS, FOLLOW_LOSSES].contains(&key) {
             let is_valid = value.trim().to_ascii_lowercase().parse::<bool>().is_ok();
             return is_valid.then_some(()).ok_or(format!("{key} must be true or false."));
         }
         if FILTERS.contains(&key) {
-            let compiled = items(value).try_for_each(|item| re2::compile(item).map(drop));
+            let compiled =
+                expressions(value).into_iter().try_for_each(|item| re2::compile(item).map(drop));
             return compiled.map_err(|why| format!("{key}: {why}"));
         }
         if is_of_security(key) && self.get(PROTOCOL).is_none() {
@@ -235,6 +282,26 @@ mod tests {
     }
 
     #[test]
+    fn lists_are_split_only_between_expressions() {
+        let all = [
+            "w-[0-9]{1,2}",
+            "[a,b]",
+            "(a,b|c)",
+            r"a\,b",
+            r"\Q(,\E",
+            "[](,]",
+            "[[:alpha:],(]",
+            r"\[",
+            "x{",
+        ];
+        assert_eq!(expressions(&all.join(", ")), all);
+        let counted = link(&[("mirror.groups.include", "w-[0-9]{1,2},other")]);
+        assert_eq!(counted.check(), Ok(()));
+        let matches = ["w-7", "other", "w-123"].map(|name| counted.filter("groups").matches(name));
+        assert_eq!(matches, [true, true, false]);
+    }
+
+    #[test]
     fn settings_are_checked_and_secrets_stay_hidden() {
         let secured = link(&[(PROTOCOL, "sasl_ssl"), ("sasl.jaas.config", "hush")]);
         assert_eq!(secured.check(), Ok(()));
@@ -248,6 +315,7 @@ mod tests {
             ("mirror.topics.include", "("),
             ("sasl.jaas.config", "hush"),
             ("acks", "1"),
+            (FOLLOW_LOSSES, "yes"),
         ];
         for setting in wrong {
             assert!(!link(&[setting]).check().unwrap_err().contains("hush"));

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 
 use self::copier::{CopierStatus, Outcome, Part};
 use self::link::Link;
-use self::state::{Described, Mirror, Status};
+use self::state::{Described, Loss, Mirror, Status};
 use super::{ClientError, Cluster};
 use crate::error::ErrorCode;
 use crate::types::PartitionId;
@@ -147,7 +147,8 @@ pub async fn start(
     options: Start,
 ) -> Result<(), ClientError> {
     if !options.truncate {
-        let records: i64 = preview(cluster, link, topic).await?.values().sum();
+        let records: i64 =
+            preview(cluster, link, topic).await?.into_values().map(Loss::total).sum();
         if records > 0 {
             let text = format!(
                 "Topic '{topic}' has {records} records that the source does not share. Mirroring must truncate them."
@@ -300,7 +301,7 @@ pub async fn describe(
 pub async fn preview_recovery(
     cluster: &mut Cluster,
     topic: &str,
-) -> Result<BTreeMap<PartitionId, i64>, ClientError> {
+) -> Result<BTreeMap<PartitionId, Loss>, ClientError> {
     preview(cluster, "", topic).await
 }
 
@@ -309,20 +310,22 @@ pub async fn preview(
     cluster: &mut Cluster,
     link: &str,
     topic: &str,
-) -> Result<BTreeMap<PartitionId, i64>, ClientError> {
+) -> Result<BTreeMap<PartitionId, Loss>, ClientError> {
     require_vltava(cluster).await?;
     let request = question(PREVIEW, &format!("{link}:{topic}"));
-    let mut found: BTreeMap<PartitionId, Option<i64>> = BTreeMap::new();
+    let mut found: BTreeMap<PartitionId, Option<Loss>> = BTreeMap::new();
     for id in cluster.node_ids().await? {
         let Ok(connection) = cluster.node(id).await else { continue };
-        for (partition, records) in entries(connection.ask(&request).await?)? {
-            if let Ok(partition) = partition.parse() {
+        // The parts of a partition's loss follow its total.
+        for (name, text) in entries(connection.ask(&request).await?)? {
+            if let Ok(partition) = name.trim_end_matches(":parts").parse() {
                 let known = found.entry(partition).or_default();
-                *known = (*known).max(records.parse().ok());
+                *known =
+                    known.iter().copied().chain(Loss::decode(&text)).max_by_key(|it| it.total());
             }
         }
     }
-    let answered = |(partition, records): (PartitionId, Option<i64>)| {
+    let answered = |(partition, records): (PartitionId, Option<Loss>)| {
         let text = || Some(format!("The leader of {topic}-{partition} does not answer."));
         let unknown = || ClientError::api(ErrorCode::LeaderNotAvailable.code(), text());
         Ok((partition, records.ok_or_else(unknown)?))

@@ -72,7 +72,7 @@ pub struct Mirror {
     pub source_topic: TopicId,
     /// Counts the starts in both directions, to tell the later of two stops.
     pub generation: i64,
-    /// Whether the start may remove records that the topic had.
+    /// Whether the partitions may remove the records outside of their [`Stored::keep`].
     pub may_cut: bool,
     /// Whether the source has confirmed that all records have arrived.
     pub is_in_order: bool,
@@ -149,22 +149,107 @@ pub struct Stop {
     pub is_sealed: bool,
 }
 
+/// The place of the records that a partition has cut last.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Aside {
+    /// The time of their removal, by the wall clock.
+    pub until: Millis,
+    /// The broker that has them.
+    pub broker: NodeId,
+    /// Their folder there.
+    pub path: String,
+}
+
+impl Aside {
+    fn read(text: &str) -> Option<Self> {
+        let all: String = field(text, "aside")?;
+        let mut words = all.splitn(3, ' ');
+        let (until, broker) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
+        Some(Self { until, broker, path: words.next()?.to_owned() })
+    }
+
+    fn text(&self) -> String {
+        format!("{} {} {}", self.until, self.broker, self.path)
+    }
+}
+
+/// The offsets that a cut removes from a partition.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Loss {
+    /// Those before the source's log start offset.
+    pub head: i64,
+    /// Those at the end of the log.
+    pub tail: i64,
+    /// Whether the tail is the whole log, which is then copied again.
+    pub is_whole: bool,
+}
+
+impl Loss {
+    /// All of them.
+    pub const fn total(self) -> i64 {
+        self.head.saturating_add(self.tail)
+    }
+
+    /// The text.
+    pub fn encode(self) -> String {
+        format!("head={}\ntail={}\nwhole={}\n", self.head, self.tail, self.is_whole)
+    }
+
+    /// Reads a text, or the plain total that earlier releases answer with.
+    pub(super) fn decode(text: &str) -> Option<Self> {
+        if let Ok(tail) = text.parse() {
+            return Some(Self { tail, ..Self::default() });
+        }
+        let (head, tail) = (field(text, "head")?, field(text, "tail")?);
+        Some(Self { head, tail, is_whole: field(text, "whole")? })
+    }
+}
+
 /// The part of a mirrored partition's state that is in the metadata.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Stored {
     /// The part of its log that it may keep; none once all replicas have cut the rest.
     pub keep: Option<Point>,
+    /// The first offset of that part, if the source starts later and the link follows its retention.
+    pub keep_from: Option<Offset>,
+    /// Whether the link's settings allow this one cut.
+    pub may_cut: bool,
+    /// The part that a failed partition could go on with. Only a recovery with truncation makes it [`Stored::keep`].
+    pub proposed: Option<Point>,
     /// The reason why it has failed.
     pub failure: Option<String>,
     /// Its stop, from the time when it takes no more records.
     pub stop: Option<Stop>,
+    /// The offsets at the source's start that retention had deleted here at a graceful stop.
+    pub expired: Option<i64>,
+    /// For a compacted topic: a time whose records had all arrived, by the wall clock. There may be a later one.
+    pub caught_up_at: Option<Millis>,
+    /// The records of its last cut.
+    pub aside: Option<Aside>,
 }
 
 impl Stored {
+    /// The part that the plan of a start may set.
+    pub fn planned(self) -> Self {
+        Self { keep: self.keep, keep_from: self.keep_from, ..Self::default() }
+    }
+
+    /// The state after a recovery. Without `truncate` the partition is compared with its source again.
+    pub fn recovered(self, truncate: bool) -> Self {
+        let keep = self.proposed.filter(|_| truncate).or(self.keep);
+        Self { keep, proposed: None, failure: None, ..self }
+    }
+
     /// The text.
     pub fn encode(&self) -> String {
         let mut text = String::new();
         put(&mut text, "keep", self.keep.map(Point::text));
+        put(&mut text, "keep.from", self.keep_from);
+        put(&mut text, "may.cut", self.may_cut.then_some(true));
+        put(&mut text, "proposed", self.proposed.map(Point::text));
+        put(&mut text, "expired", self.expired);
+        put(&mut text, "caught.up.at", self.caught_up_at);
+        put(&mut text, "aside", self.aside.as_ref().map(Aside::text));
         put(&mut text, "failure", self.failure.as_deref().map(plain_reason));
         if let Some(stop) = &self.stop {
             let listed = stop.aborted.iter().take(ABORTED_LISTED_MAX);
@@ -196,7 +281,17 @@ impl Stored {
                 is_sealed: field(text, "sealed")?,
             })
         };
-        Self { keep: Point::read(text, "keep"), failure: field(text, "failure"), stop: stop() }
+        Self {
+            keep: Point::read(text, "keep"),
+            keep_from: field(text, "keep.from"),
+            may_cut: field(text, "may.cut").unwrap_or_default(),
+            proposed: Point::read(text, "proposed"),
+            failure: field(text, "failure"),
+            stop: stop(),
+            expired: field(text, "expired"),
+            caught_up_at: field(text, "caught.up.at"),
+            aside: Aside::read(text),
+        }
     }
 }
 
@@ -257,6 +352,10 @@ pub struct Status {
     pub is_fencing: bool,
     /// The bytes that this leader has mirrored.
     pub bytes: u64,
+    /// The offsets that this leader has cut.
+    pub cut: i64,
+    /// The offsets that the source has deleted before this leader could fetch them.
+    pub missed: i64,
 }
 
 impl Status {
@@ -290,6 +389,8 @@ impl Status {
         put(&mut text, "problem", self.problem.as_deref().map(plain_reason));
         put(&mut text, "fencing", Some(self.is_fencing));
         put(&mut text, "bytes", Some(self.bytes));
+        put(&mut text, "cut", Some(self.cut));
+        put(&mut text, "missed", Some(self.missed));
         text
     }
 
@@ -305,6 +406,8 @@ impl Status {
             problem: field(text, "problem"),
             is_fencing: field(text, "fencing").unwrap_or_default(),
             bytes: field(text, "bytes").unwrap_or_default(),
+            cut: field(text, "cut").unwrap_or_default(),
+            missed: field(text, "missed").unwrap_or_default(),
         }
     }
 }
@@ -338,7 +441,17 @@ mod tests {
             aborted_count: 2,
             is_sealed: true,
         };
-        let stored = Stored { keep: Some(Point::NOTHING), failure: None, stop: Some(stop) };
+        let stored = Stored {
+            keep: Some(Point::NOTHING),
+            keep_from: Some(3),
+            may_cut: true,
+            proposed: Some(stop.at),
+            failure: None,
+            stop: Some(stop),
+            expired: Some(2),
+            caught_up_at: Some(99),
+            aside: Some(Aside { until: 5, broker: 1, path: "/a b/t-0/cut.1".to_owned() }),
+        };
         let status = Status { partition: 2, stored, end: Some(7), ..Status::default() };
         assert_eq!(Status::decode(2, &status.encode()), status);
         let forged = Stored { failure: Some("a\nkeep=1@1".to_owned()), ..Stored::default() };

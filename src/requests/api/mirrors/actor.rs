@@ -7,7 +7,7 @@ use actix::fut::wrap_future;
 use actix::{Actor, ActorContext, AsyncContext, Handler};
 use tokio::task::{AbortHandle, JoinSet};
 
-use super::{dispatching, settling, steward};
+use super::{cutting, dispatching, settling, steward};
 use crate::api::context::Context;
 use crate::client::mirrors::link::Link;
 use crate::metadata::mirrors;
@@ -55,6 +55,7 @@ async fn run(context: Arc<Context>) {
     let (mut shown, mut tasks) = (context.shown.subscribe(), JoinSet::new());
     let mut running: BTreeMap<String, (Link, [AbortHandle; 2])> = BTreeMap::new();
     tasks.spawn_local(settling::run(context.clone()));
+    tasks.spawn_local(cutting::remove_expired(context.clone()));
     loop {
         follow(&context, &mut running, &mut tasks);
         tokio::select! {

@@ -1,16 +1,20 @@
-//! Decides which of the batches that a source has sent may be appended. Pure.
+//! Decides which of the batches that a source has sent may be appended, and whether two batches are the same. Pure.
 //!
 //! A follower trusts its leader. A source is another cluster, and the crc covers neither the offset nor the epoch of a
 //! batch. The log checks the crc itself.
 
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Range;
 
 use crate::client::mirrors::state::Point;
 use crate::types::Offset;
-use crate::wire::records::{BatchHeader, RecordsError, split};
+use crate::wire::records::{Batch, BatchHeader, RecordsError, split};
 
 /// The offsets that a source may name. No sum of them overflows.
 pub(super) const OFFSETS: Range<Offset> = 0..Offset::MAX / 2;
+/// The most that a batch is unpacked to for a comparison.
+const UNPACKED_MAX: usize = 64 << 20;
 
 /// The reason why a batch is not appended.
 #[derive(Debug)]
@@ -81,6 +85,72 @@ fn check(header: &BatchHeader, at: Point, source_end: Offset) -> Result<(), Flaw
     Ok(())
 }
 
+/// Whether compaction has removed records from batches that were fetched for the offset `end`, or before them.
+pub(super) fn has_gaps(records: &[u8], mut end: Offset) -> bool {
+    split(records).map_while(Result::ok).any(|batch| {
+        let header = batch.header();
+        let expected = std::mem::replace(&mut end, behind(header));
+        header.base_offset > expected || header.records_count <= header.last_offset_delta
+    })
+}
+
+/// The offset behind a batch whose header is not checked.
+pub(super) fn behind(header: &BatchHeader) -> Offset {
+    header.base_offset.saturating_add(Offset::from(header.last_offset_delta) + 1)
+}
+
+/// The result of a comparison of two batches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Likeness {
+    Same,
+    Different,
+    /// Compaction has left nothing that both have.
+    Unknown,
+}
+
+/// Whether two batches have the same offsets and the same bytes.
+pub(super) fn is_copy(ours: &BatchHeader, theirs: &BatchHeader) -> bool {
+    (ours.base_offset, ours.crc) == (theirs.base_offset, theirs.crc)
+}
+
+/// Compares two batches. Each cluster compacts by itself, which keeps a batch's offsets and producer, but not its crc.
+pub(super) fn likeness(ours: &Batch<'_>, theirs: &Batch<'_>) -> Likeness {
+    let (one, other) = (ours.header(), theirs.header());
+    if is_copy(one, other) {
+        return Likeness::Same;
+    }
+    if behind(one) <= other.base_offset || behind(other) <= one.base_offset {
+        return Likeness::Unknown;
+    }
+    let lasting = |it: &BatchHeader| {
+        (it.base_offset, it.last_offset_delta, it.producer_id, it.producer_epoch, it.is_control())
+    };
+    let is_untouched =
+        |it: &BatchHeader| it.records_count > it.last_offset_delta && !it.has_delete_horizon();
+    if lasting(one) != lasting(other) || is_untouched(one) && is_untouched(other) {
+        return Likeness::Different;
+    }
+    let (Ok(ours), Ok(theirs)) = (digests(ours), digests(theirs)) else { return Likeness::Unknown };
+    let common: Vec<_> = ours.iter().filter_map(|(at, it)| Some(theirs.get(at)? == it)).collect();
+    match (common.is_empty(), common.contains(&false)) {
+        (true, _) => Likeness::Unknown,
+        (_, true) => Likeness::Different,
+        _ => Likeness::Same,
+    }
+}
+
+/// A hash of each record, by its offset.
+fn digests(batch: &Batch<'_>) -> Result<BTreeMap<Offset, u64>, RecordsError> {
+    let (payload, mut all) = (batch.payload(UNPACKED_MAX)?, BTreeMap::new());
+    for record in payload.records() {
+        let (record, mut hasher) = (record?, DefaultHasher::new());
+        (record.timestamp, record.key, record.value).hash(&mut hasher);
+        record.headers.for_each(|header| (header.key, header.value).hash(&mut hasher));
+        all.insert(record.offset, hasher.finish());
+    }
+    Ok(all)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -108,6 +178,42 @@ mod tests {
             odd[BatchHeader::ATTRIBUTES_AT + 1] |= codec;
             assert!(matches!(count(&[odd]), Err(Flaw::ForGood(_))), "codec {codec}");
         }
+    }
+
+    /// A batch of the offsets 10 to 12, of which compaction has left `kept`.
+    fn compacted(value: &[u8], kept: &[Offset]) -> Vec<u8> {
+        let mut whole = BatchBuilder::new().base_offset(10);
+        (0..3).for_each(|time| whole.append(time, Some(b"k"), Some(value)));
+        let whole = whole.build();
+        let whole = Batch::parse(&whole).unwrap().unwrap();
+        let codec = whole.header().codec().unwrap();
+        let mut rest = BatchBuilder::like(whole.header(), codec.into()).last_offset(12);
+        for record in whole.payload(usize::MAX).unwrap().records().map(Result::unwrap) {
+            if kept.contains(&record.offset) {
+                rest.append_record(&record);
+            }
+        }
+        rest.build().to_vec()
+    }
+
+    #[test]
+    fn compacted_batches_are_compared_by_their_common_records() {
+        let ours = compacted(b"a", &[10, 11]);
+        let ours = Batch::parse(&ours).unwrap().unwrap();
+        let with = |theirs: Vec<u8>| likeness(&ours, &Batch::parse(&theirs).unwrap().unwrap());
+        assert_eq!(with(compacted(b"a", &[10, 11, 12])), Likeness::Same);
+        assert_eq!(with(compacted(b"b", &[11])), Likeness::Different);
+        assert_eq!(with(compacted(b"b", &[12])), Likeness::Unknown);
+        assert_eq!(with(batch(11, 5)), Likeness::Different);
+        assert_eq!(with(batch(13, 5)), Likeness::Unknown);
+    }
+
+    #[test]
+    fn gaps_are_found_before_between_and_within_batches() {
+        let whole = compacted(b"a", &[10, 11, 12]);
+        assert!(!has_gaps(&[whole.clone(), batch(13, 5)].concat(), 10));
+        assert!(has_gaps(&whole, 9) && has_gaps(&[whole, batch(14, 5)].concat(), 10));
+        assert!(has_gaps(&compacted(b"a", &[10, 12]), 10));
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! Copies partitions from one broker of the source, over one connection and in one fetch session.
 //!
 //! It asks as a consumer does, so it gets only committed records, also those of open transactions. A partition is first
-//! compared with the source's leader (OffsetForLeaderEpoch, which Kafka has from 2.1 on). Each fetch names that
-//! leader's epoch, so the next leader refuses it, and is compared in turn.
+//! compared with the source's leader, on each new connection. Each fetch names that leader's epoch, so the next leader
+//! refuses it, and is compared in turn.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,25 +12,26 @@ use bytes::Bytes;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
+use super::asking::check;
 use super::checking::OFFSETS;
-use super::copying::{adopt_start, agree, append, check, locate, realign};
+use super::comparing;
+use super::copying::append;
 use super::leading::{self, Halt, Led};
+use super::starts::{Policies, Start};
+use super::tombstones::Guard;
 use crate::api::context::Context;
-use crate::client::mirrors::state::Phase;
+use crate::client::mirrors::state::{Phase, Stored};
 use crate::client::{self, ClientError, Connection};
 use crate::error::ErrorCode;
 use crate::log::Log;
 use crate::replication::quota::ReplicationQuota;
 use crate::replication::session::{Asked, Outline, Session};
-use crate::types::{LeaderEpoch, NONE, Offset, TopicId, TopicIdPartition};
+use crate::types::{LeaderEpoch, Millis, NONE, Offset, TopicId, TopicIdPartition};
 use crate::wire::messages::fetch::{
     FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, PartitionData,
 };
 use crate::wire::messages::incremental_alter_configs::AlterConfigsResource;
 use crate::wire::messages::metadata::MetadataRequest;
-use crate::wire::messages::offset_for_leader_epoch::{
-    OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
-};
 
 /// How long a fetch waits for records.
 const WAIT_MS: i32 = 500;
@@ -79,8 +80,8 @@ struct Slot {
     end: Option<Offset>,
     /// The source's high watermark, once it has named one for `end`.
     source_end: Option<Offset>,
-    /// The source's log start offset in the same answer.
-    source_start: Offset,
+    start: Start,
+    guard: Guard,
     retry_at: Instant,
     records_at: Instant,
 }
@@ -131,15 +132,20 @@ impl Fetcher {
         let (mut before, now) = (std::mem::take(&mut self.slots), Instant::now());
         for job in jobs.borrow_and_update().iter() {
             let id = job.led.replica.id;
-            let slot =
-                before.remove(&id).filter(|slot| slot.job.is_same(job)).unwrap_or_else(|| Slot {
+            let slot = match before.remove(&id) {
+                Some(slot) if slot.job.is_same(job) => slot,
+                other => Slot {
                     job: job.clone(),
                     end: None,
                     source_end: None,
-                    source_start: 0,
+                    start: other
+                        .filter(|slot| slot.job.source_epoch == job.source_epoch)
+                        .map_or_else(Start::default, |slot| slot.start),
+                    guard: Guard::default(),
                     retry_at: now,
                     records_at: now,
-                });
+                },
+            };
             self.slots.insert(id, slot);
         }
     }
@@ -164,6 +170,10 @@ impl Fetcher {
         // Another cluster may have this address by now.
         let cluster = connection.ask(&MetadataRequest::default()).await?.cluster_id;
         self.session.failed(None);
+        // The broker may have restarted with other records, in the same leader epoch.
+        for slot in self.slots.values_mut() {
+            (slot.end, slot.source_end, slot.start) = (None, None, Start::default());
+        }
         loop {
             if jobs.has_changed().unwrap_or(false) {
                 self.adopt(jobs);
@@ -175,9 +185,10 @@ impl Fetcher {
                     self.adopt(jobs);
                 }
             } else {
+                let asked_at = self.shared.context.clock.now();
                 self.fetch(&connection).await?;
-                self.adopt_starts().await;
-                self.note_contact().await;
+                self.adopt_starts(&connection).await;
+                self.note_contact(&connection, asked_at).await;
                 self.report().await;
             }
             if !connection.is_open() || connection.is_late() {
@@ -199,43 +210,11 @@ impl Fetcher {
     ) -> Result<(), ClientError> {
         let now = Instant::now();
         let due = self.slots.values().filter(|slot| slot.end.is_none() && slot.retry_at <= now);
-        let due: Vec<_> = due.map(|slot| slot.job.clone()).collect();
-        let (mut topics, mut waiting) = (Vec::<OffsetForLeaderTopic>::new(), BTreeMap::new());
-        for job in due {
-            let (id, name) = (job.led.replica.id, job.led.replica.name.topic.clone());
-            match locate(&job, cluster).await {
+        let due = due.map(|slot| slot.job.clone()).collect();
+        for (id, end) in comparing::compare(&self.shared.context, connection, cluster, due).await? {
+            match end {
+                Ok(end) => self.begin(id, end),
                 Err(halt) => self.halt(id, halt),
-                Ok(at) if at.epoch == NONE => self.begin(id, at.offset),
-                Ok(at) => {
-                    if topics.last().is_none_or(|last| last.topic != name) {
-                        let topic = name.clone();
-                        topics.push(OffsetForLeaderTopic { topic, ..Default::default() });
-                    }
-                    let partition = OffsetForLeaderPartition {
-                        partition: id.partition,
-                        current_leader_epoch: job.source_epoch,
-                        leader_epoch: at.epoch,
-                        ..Default::default()
-                    };
-                    if let Some(last) = topics.last_mut() {
-                        last.partitions.push(partition);
-                    }
-                    waiting.insert((name, id.partition), (job, at));
-                }
-            }
-        }
-        if topics.is_empty() {
-            return Ok(());
-        }
-        let request = OffsetForLeaderEpochRequest { replica_id: -1, topics, ..Default::default() };
-        for topic in connection.ask(&request).await?.topics {
-            for answer in topic.partitions {
-                let key = (topic.topic.clone(), answer.partition);
-                let Some((job, at)) = waiting.remove(&key) else { continue };
-                match agree(&self.shared.context, &job, at, &answer).await {
-                    Ok(()) => self.begin(job.led.replica.id, at.offset),
-                    Err(halt) => self.halt(job.led.replica.id, halt),
-                }
             }
         }
         Ok(())
@@ -244,6 +223,7 @@ impl Fetcher {
     fn begin(&mut self, id: TopicIdPartition, end: Offset) {
         if let Some(slot) = self.slots.get_mut(&id) {
             slot.end = Some(end);
+            slot.guard = Guard::new(&slot.job.led, self.shared.context.clock.now());
             // In a session the source is silent about a partition that it knows at the same offset.
             if self.asked.contains_key(&id) {
                 self.session.failed(None);
@@ -299,13 +279,20 @@ impl Fetcher {
         }
         self.session.answered(response.session_id);
         let (mut bytes, mut has_moved) = (0, false);
+        let (mut by_id, mut by_name) = (BTreeMap::new(), BTreeMap::new());
+        for (id, slot) in self.slots.iter().filter(|_| !response.responses.is_empty()) {
+            if self.version >= 13 {
+                by_id.insert(slot.job.source_topic, *id);
+            } else {
+                by_name.insert(slot.job.led.replica.name.topic.clone(), *id);
+            }
+        }
         for topic in response.responses {
-            let is_meant = |slot: &&Slot| match self.version >= 13 {
-                true => slot.job.source_topic == topic.topic_id,
-                false => slot.job.led.replica.name.topic == topic.topic,
+            let ours = match self.version >= 13 {
+                true => by_id.get(&topic.topic_id),
+                false => by_name.get(&topic.topic),
             };
-            let ours = self.slots.values().find(is_meant).map(|slot| slot.job.led.replica.id);
-            let Some(ours) = ours else { continue };
+            let Some(&ours) = ours else { continue };
             for data in topic.partitions {
                 let id = TopicIdPartition { partition: data.partition_index, ..ours };
                 let size = data.records.as_ref().map_or(0, Bytes::len);
@@ -342,71 +329,87 @@ impl Fetcher {
         let Some(slot) = self.slots.get_mut(&id) else { return Ok(false) };
         let (Some(end), context) = (slot.end, &self.shared.context) else { return Ok(false) };
         if data.error_code == ErrorCode::OffsetOutOfRange.code() {
-            return Err(realign(context, connection, &slot.job, end).await.unwrap_or_else(|it| it));
+            let halt = slot.start.realign(context, connection, &slot.job, end).await;
+            return Err(halt.unwrap_or_else(|it| it));
         }
         check(data.error_code)?;
         let (records, start) = (data.records.unwrap_or_default(), data.log_start_offset);
         let (now, source_end) = (context.clock.now(), data.high_watermark);
-        if !OFFSETS.contains(&source_end) {
+        if !OFFSETS.contains(&source_end) || start > source_end {
             return Err(Halt::Problem(format!(
-                "The source says that its log ends at {source_end}."
+                "The source says that its log runs from {start} to {source_end}."
             )));
         }
         slot.job.led.progress.lock().source_end = Some(source_end);
+        // Before the append, because on a full disk only deleted records make room.
+        slot.start.see(start);
         if !records.is_empty() {
             slot.records_at = Instant::now();
+            slot.guard.check(context, connection, &slot.job.led, (end, &records)).await?;
             slot.job.led.replica.traffic().mirrored(records.len());
-            let offsets = (end, start, source_end);
+            let offsets = (end, source_end);
             let work = move |led: &Led, log: &mut Log| append(led, log, offsets, &records, now);
             slot.end = Some(slot.job.led.appending(work).await?);
         }
-        (slot.source_start, slot.source_end) = (start, Some(source_end));
+        slot.source_end = Some(source_end);
         Ok(slot.end != Some(end))
     }
 
     /// Deletes what the source has deleted. A session tells that once, perhaps before the records are committed here.
-    async fn adopt_starts(&mut self) {
-        let is_due = |slot: &&Slot| {
-            let view = slot.source_end.and_then(|_| slot.job.led.replica.open_view());
-            view.is_some_and(|it| {
-                it.log_start_offset() < slot.source_start.min(it.high_watermark())
-            })
-        };
-        let due = self.slots.values().filter(is_due);
-        let due: Vec<_> = due.map(|slot| (slot.job.led.clone(), slot.source_start)).collect();
-        for (led, start) in due {
-            if let Err(halt) = led.with_log(move |_, log| adopt_start(log, start)).await {
-                self.halt(led.replica.id, halt);
-            }
+    async fn adopt_starts(&mut self, connection: &Connection) {
+        let (mut policies, mut halts) = (Policies::default(), Vec::new());
+        for (id, slot) in self.slots.iter_mut().filter(|it| it.1.start.is_due(&it.1.job.led)) {
+            let context = &self.shared.context;
+            let adopted = slot.start.adopt(context, connection, &slot.job.led, &mut policies).await;
+            halts.extend(adopted.err().map(|halt| (*id, halt)));
         }
+        halts.into_iter().for_each(|(id, halt)| self.halt(id, halt));
     }
 
-    /// Notes that the source has answered, also for the partitions without news, and offers to stop the quiet ones.
-    async fn note_contact(&mut self) {
-        let (now, mut drained) = (self.shared.context.clock.now(), Vec::new());
-        for slot in self.slots.values() {
+    /// Notes that the source has answered a fetch of the time `asked_at`, also for the partitions without news, and
+    /// offers to stop the quiet ones.
+    async fn note_contact(&mut self, connection: &Connection, asked_at: Millis) {
+        let (now, mut halts) = (self.shared.context.clock.now(), Vec::new());
+        for (id, slot) in &mut self.slots {
             let (Some(end), Some(source_end)) = (slot.end, slot.source_end) else { continue };
-            let mut progress = slot.job.led.progress.lock();
-            (progress.contact_at, progress.problem) = (Some(now), None);
-            if end >= source_end {
-                progress.level_at = now;
+            let led = &slot.job.led;
+            {
+                let mut progress = led.progress.lock();
+                (progress.contact_at, progress.problem) = (Some(now), None);
+                if end >= source_end {
+                    progress.level_at = now;
+                }
             }
-            let is_draining = slot.job.led.mirror.phase == Phase::Draining;
-            if is_draining && end == source_end && slot.records_at.elapsed() >= QUIET {
-                drained.push(slot.job.led.clone());
-            }
-        }
-        for led in drained {
-            let offering = led.with_log(|led, log| match obstacle(log) {
-                Some(text) => Ok(text),
-                None => Err(led.stop(log)),
-            });
-            match offering.await {
-                Ok(text) => led.progress.lock().problem = Some(text.to_owned()),
-                Err(halt) => self.halt(led.replica.id, halt),
+            let is_draining = led.mirror.phase == Phase::Draining;
+            if slot.guard.note(led, source_end, asked_at) {
+                halts.push((*id, led.raise(0)));
+            } else if is_draining && end == source_end && slot.records_at.elapsed() >= QUIET {
+                match offer_stop(&self.shared.context, connection, slot).await {
+                    Ok(text) => slot.job.led.progress.lock().problem = Some(text.to_owned()),
+                    Err(halt) => halts.push((*id, halt)),
+                }
             }
         }
+        halts.into_iter().for_each(|(id, halt)| self.halt(id, halt));
     }
+}
+
+/// Reports the stop of a partition that has all records, or returns the reason why it waits. Its content was compared
+/// when the stop began, since a new phase makes a new slot.
+async fn offer_stop(
+    context: &Context,
+    connection: &Connection,
+    slot: &Slot,
+) -> Result<&'static str, Halt> {
+    let expired = slot.start.verify(context, connection, &slot.job).await?;
+    let offering = slot.job.led.with_log(move |led, log| match (obstacle(log), led.stop(log)) {
+        (Some(text), _) => Ok(text),
+        (None, Halt::Report(stored, epoch)) => {
+            Err(Halt::Report(Box::new(Stored { expired, ..*stored }), epoch))
+        }
+        (None, halt) => Err(halt),
+    });
+    offering.await
 }
 
 /// The reason why a log that has all records of the source cannot stop in order yet.

@@ -7,8 +7,9 @@ use parking_lot::Mutex;
 
 use super::Progress;
 use crate::api::context::Context;
+use crate::client::mirrors::link::Link;
 use crate::client::mirrors::state::{
-    ABORTED_LISTED_MAX, Mirror, Phase, Stop, Stored, plain_reason,
+    ABORTED_LISTED_MAX, Mirror, Phase, Point, Stop, Stored, plain_reason,
 };
 use crate::client::mirrors::{REPORT, resource_with};
 use crate::error::{Error, ErrorCode};
@@ -106,6 +107,27 @@ impl Led {
         Halt::Report(Box::new(Stored { failure: Some(why), ..Stored::clone(&self.stored) }), 0)
     }
 
+    /// The link, with its present settings.
+    pub(super) fn link(&self, context: &Context) -> Link {
+        mirrors::link(&context.image(), &self.mirror.link).unwrap_or_default()
+    }
+
+    /// Reports that the partition cannot go on with more than `keep`. It fails, unless the link allows the cut.
+    pub(super) fn must_cut(&self, keep: Point, why: &str, is_allowed: bool) -> Halt {
+        let stored = Stored::clone(&self.stored);
+        if is_allowed {
+            tracing::warn!(partition = %self.replica.name, %why, "the mirror follows a loss of its source");
+            return Halt::Report(Box::new(Stored { keep: Some(keep), may_cut: true, ..stored }), 0);
+        }
+        let way = match keep.offset {
+            0 => "copies the partition again".to_owned(),
+            offset => format!("cuts the records from offset {offset} on"),
+        };
+        let why = format!("{why} --recover --truncate {way}; --stop --now keeps all.");
+        tracing::error!(partition = %self.replica.name, %why, "the mirror has failed");
+        Halt::Report(Box::new(Stored { failure: Some(why), proposed: Some(keep), ..stored }), 0)
+    }
+
     /// Reports that the partition takes no more records than `log` has.
     pub(super) fn stop(&self, log: &Log) -> Halt {
         // The report raises the epoch. A later leader keeps the first value, since markers may have it already.
@@ -186,14 +208,19 @@ impl Led {
                     tracing::info!(partition = %self.replica.name, why = %plain_reason(&why), "the mirror waits");
                 }
             }
-            Halt::Report(stored, epoch_min) => {
+            Halt::Report(mut stored, epoch_min) => {
+                let mut progress = self.progress.lock();
+                progress.problem = None;
+                if self.replica.settings().log.compact {
+                    stored.caught_up_at = stored.caught_up_at.max(progress.caught_up.report());
+                }
+                stored.aside = progress.aside.clone().or(stored.aside.take());
                 let name = format!("{}:{}", self.replica.id.topic_id, self.replica.id.partition);
                 let entries = [
                     ("leader.epoch", Some(self.leader_epoch.to_string())),
                     ("epoch.min", Some(epoch_min.to_string())),
                     ("state", Some(stored.encode())),
                 ];
-                self.progress.lock().problem = None;
                 reports.push(resource_with((REPORT, &name), "partition", entries));
             }
         }

@@ -6,9 +6,9 @@
 //! 2. `requests` answers the tools. Before a start, `starting` and `source` ask the other cluster, and `topic_settings`
 //!    says which of its settings a topic gets.
 //! 3. [`actor`] runs a task for each link. There `dispatching` gives the partitions that this broker leads to one
-//!    `fetching` task for each broker of the source. `copying` and `leading` change their logs, and report to the
-//!    controller.
-//! 4. `settling` does the work that needs no source: the cut before a start, and the markers of a stop.
+//!    `fetching` task for each broker of the source. `comparing`, `starts` and `tombstones` decide whether a log can go
+//!    on. `copying` and `leading` change it, and report to the controller.
+//! 4. `settling` does the work that needs no source: the cuts, with `cutting`, and the markers of a stop.
 //! 5. `steward` does the work for whole topics, on one broker of the cluster. There `copier` brings over offsets,
 //!    settings, ACLs, quotas and schemas.
 //!
@@ -19,23 +19,29 @@
 //! * A log changes only in the leader epoch for which the work was planned. After a cut, nothing is appended in that
 //!   epoch: the leader's picture of its followers is wrong until the next one.
 //! * Records are fetched only from a leader of the source that has been compared with the log, in its present epoch.
-//! * The records that a topic had before its start are cut only with permission, and on all replicas before any other
+//! * Records are cut only with permission for that one cut, after a durable copy, and on all replicas before any other
 //!   is copied: an absent replica could have other records under the same epochs.
 
 pub mod actor;
+mod asking;
 mod checking;
+mod comparing;
 mod copier;
 mod copying;
+mod cutting;
 mod dispatching;
 mod fetching;
 mod leading;
 mod machine;
 pub(super) mod requests;
+mod retention;
 mod settling;
 mod source;
 mod stale_epochs;
 mod starting;
+mod starts;
 mod steward;
+mod tombstones;
 mod topic_settings;
 
 use std::collections::BTreeMap;
@@ -44,7 +50,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::context::Context;
-use crate::client::mirrors::state::{Described, Mirror, Phase, Status};
+use crate::client::mirrors::state::{Aside, Described, Mirror, Phase, Status};
 use crate::metadata::topics::TopicImage;
 use crate::metadata::{Image, mirrors};
 use crate::transport::Transport;
@@ -62,6 +68,15 @@ struct Progress {
     problem: Option<String>,
     /// The leader epoch in which the log was last cut.
     cut_in: Option<LeaderEpoch>,
+    /// The rest of the last cut whose records are aside, and their place.
+    begun: Option<cutting::Cut>,
+    aside: Option<Aside>,
+    /// See [`Status::cut`] and [`Status::missed`].
+    cut: i64,
+    missed: i64,
+    caught_up: tombstones::CaughtUp,
+    /// The monotonic times of the first and the last answer from a leader with an epoch below that of the records.
+    older_leader: Option<std::ops::Range<Millis>>,
 }
 
 /// The state of a broker's mirrors that outlasts their actor.
@@ -97,7 +112,8 @@ pub fn described(context: &Context) -> Vec<Described> {
 
 fn describe(context: &Context, image: &Image, topic: &TopicImage, mirror: Mirror) -> Described {
     let (now, mut partitions) = (context.clock.now(), Vec::new());
-    for (partition, stored) in mirrors::all_stored(image, topic) {
+    for (partition, mut stored) in mirrors::all_stored(image, topic) {
+        stored.aside.take_if(|aside| aside.until < now);
         let id = TopicIdPartition { topic_id: topic.id, partition };
         let mut status = Status { partition, stored, ..Status::default() };
         if let Some(replica) = context.partitions.get(&id).filter(|replica| replica.leads()) {
@@ -125,5 +141,7 @@ fn add_progress(status: &mut Status, progress: &Progress, epoch: LeaderEpoch, no
     status.contact_at = progress.contact_at;
     status.problem.clone_from(&progress.problem);
     status.is_fencing = progress.source_epoch.is_some_and(|source| source >= epoch);
-    status.bytes = progress.bytes;
+    (status.bytes, status.cut, status.missed) = (progress.bytes, progress.cut, progress.missed);
+    let aside = progress.aside.clone().filter(|aside| aside.until >= now);
+    status.stored.aside = aside.or(status.stored.aside.take());
 }

@@ -9,7 +9,8 @@
 
 use std::time::Duration;
 
-use super::{copier, settling, source, starting};
+use super::cutting::{self, Cut};
+use super::{copier, source, starting};
 use crate::api::context::{Call, Context, ListenerKind};
 use crate::api::{forward, permissions};
 use crate::client::identity;
@@ -157,7 +158,7 @@ fn planned(
         ("replication.factor", given("replication.factor", "-1")),
         (TRUNCATE, given(TRUNCATE, "false")),
     ];
-    let kept = |keep| ("partition", Stored { keep: Some(keep), ..Stored::default() }.encode());
+    let kept = |keep: Stored| ("partition", keep.encode());
     let facts = facts.into_iter().chain(plan.keep.into_iter().map(kept));
     let settings = plan.settings.into_iter().map(|(key, value)| (format!("config.{key}"), value));
     let entries = facts.map(|(key, value)| (key.to_owned(), Some(value))).chain(settings);
@@ -274,22 +275,25 @@ async fn preview(context: &Context, image: &Image, name: &str) -> Result<Entries
     let topic = image.topics.by_name(name);
     let topic = topic.filter(|_| mirrors::is_mirrored(image, name) == is_recovery);
     let Some(topic) = topic else { return Ok(Entries::new()) };
+    let recovered = |(_, stored): (_, Stored)| stored.recovered(true);
     let kept: Vec<_> = match is_recovery {
-        true => mirrors::all_stored(image, topic).into_iter().map(|it| it.1.keep).collect(),
-        false => {
-            source::plan(context, image, link, name).await?.keep.into_iter().map(Some).collect()
-        }
+        true => mirrors::all_stored(image, topic).into_iter().map(recovered).collect(),
+        false => source::plan(context, image, link, name).await?.keep,
     };
     let (ids, mut entries): (Vec<_>, _) =
         (topic.registrations().map(|(id, _)| id).collect(), Entries::new());
-    for (id, keep) in ids.into_iter().zip(kept) {
+    for (id, Stored { keep, keep_from, .. }) in ids.into_iter().zip(kept) {
         let Some(keep) = keep else { continue };
-        let lost = match context.partitions.get(&id).filter(|replica| replica.leads()) {
-            Some(replica) => replica.with_log(move |log| settling::loss(log, keep).1).await.ok(),
+        let is_alone = cutting::is_alone(image, id);
+        let loss = match context.partitions.get(&id).filter(|replica| replica.leads()) {
+            Some(it) => {
+                it.with_log(move |log| Cut::of(log, keep, keep_from, is_alone).loss).await.ok()
+            }
             None => None,
         };
-        let lost = lost.map(|lost| lost.to_string()).unwrap_or_default();
-        entries.push((id.partition.to_string(), Some(lost)));
+        let (number, total) = (id.partition, loss.map(|loss| loss.total().to_string()));
+        entries.push((number.to_string(), Some(total.unwrap_or_default())));
+        entries.extend(loss.map(|loss| (format!("{number}:parts"), Some(loss.encode()))));
     }
     Ok(entries)
 }

@@ -1,17 +1,20 @@
-//! The work on mirrored partitions that needs no source: the cut before a start, and the markers of a stop.
+//! The work on mirrored partitions that needs no source: the cuts, and the markers of a stop.
 //!
 //! Each step follows from the metadata and the log alone, so any later leader can take it again.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::cutting::{self, Cut};
 use super::leading::{self, Halt, Led};
 use super::machine;
+use super::tombstones::CaughtUp;
 use crate::api::context::Context;
 use crate::client::mirrors::state::{Phase, Point, Stop, Stored};
 use crate::log::Log;
 use crate::log::append::PendingAppend;
 use crate::log::producers::Origin;
+use crate::together::together;
 use crate::types::Millis;
 
 /// The pause between two rounds while a partition is not settled.
@@ -20,6 +23,8 @@ const PAUSE: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The most markers in one write.
 const MARKERS_MAX: usize = 10_000;
+/// The most partitions that wait for the disk at once.
+const STEPS_MAX: usize = 16;
 
 pub(super) async fn run(context: Arc<Context>) {
     let (mut shown, mut longer) = (context.shown.subscribe(), Duration::ZERO);
@@ -27,19 +32,12 @@ pub(super) async fn run(context: Arc<Context>) {
         let (mut reports, mut is_busy) = (Vec::new(), false);
         // The paused ones too: that begins the count of their lag on a new leader.
         let all = leading::led(&context, &context.image(), |_| true);
-        for led in all {
-            let is_sealed = led.stored.stop.as_ref().is_some_and(|stop| stop.is_sealed);
-            let halt = match (led.mirror.phase, led.stored.keep) {
-                (Phase::Paused, _) => continue,
-                (Phase::Sealing, _) if is_sealed => continue,
-                (Phase::Sealing, _) => seal(&context, &led).await,
-                (_, Some(keep)) if led.stored.failure.is_none() => {
-                    align(&context, &led, keep).await
-                }
-                _ => continue,
-            };
-            is_busy = true;
-            led.note(halt.unwrap_or_else(|halt| halt), &mut reports);
+        for some in all.chunks(STEPS_MAX) {
+            let halts = together(some.iter().map(|led| step(&context, led))).await;
+            for (led, halt) in some.iter().zip(halts).filter_map(|(led, it)| Some((led, it?))) {
+                is_busy = true;
+                led.note(halt, &mut reports);
+            }
         }
         let is_waiting = is_busy && reports.is_empty();
         leading::send(&context, reports).await;
@@ -53,30 +51,40 @@ pub(super) async fn run(context: Arc<Context>) {
     }
 }
 
-/// The offset at which `log` is cut to `keep`, and the number of offsets that it loses.
-pub(super) fn loss(log: &Log, keep: Point) -> (i64, i64) {
-    let end = log.log_end_offset();
-    let offset = machine::cut_point(&log.view().epochs(), end, keep);
-    (offset, end - offset.max(log.log_start_offset()))
+/// The next step of a partition; none if it is settled.
+async fn step(context: &Context, led: &Led) -> Option<Halt> {
+    let is_sealed = led.stored.stop.as_ref().is_some_and(|stop| stop.is_sealed);
+    let halt = match (led.mirror.phase, led.stored.keep) {
+        (Phase::Paused, _) => return None,
+        (Phase::Sealing, _) if is_sealed => return None,
+        (Phase::Sealing, _) => seal(context, led).await,
+        (_, Some(keep)) if led.stored.failure.is_none() => align(context, led, keep).await,
+        _ => return None,
+    };
+    Some(halt.unwrap_or_else(|halt| halt))
 }
 
 /// Cuts the records that the source does not share, and waits until all followers have done so.
 async fn align(context: &Context, led: &Led, keep: Point) -> Result<Halt, Halt> {
-    let looking = led.with_log(move |_, log| Ok((loss(log, keep), log.log_end_offset())));
-    let ((offset, lost), end) = looking.await?;
-    if lost > 0 && !led.mirror.may_cut {
+    let (keep_from, is_alone) =
+        (led.stored.keep_from, cutting::is_alone(&context.image(), led.replica.id));
+    let cut = led.with_log(move |_, log| Ok(Cut::of(log, keep, keep_from, is_alone))).await?;
+    let (lost, end) = (cut.loss.total(), cut.end);
+    if lost > 0 && !led.mirror.may_cut && !led.stored.may_cut {
         return Err(led.fail(format!(
-            "It has {lost} records from offset {offset} on that the source does not share. Recover it with truncation, \
-             or stop it at once to keep them."
+            "It has {lost} records that the source does not share. --recover --truncate cuts them; --stop --now keeps all."
         )));
     }
-    if offset < end {
-        tracing::warn!(partition = %led.replica.name, offset, end, "records that the source does not share are cut");
-        return Ok(led.move_end(context, offset).await);
+    // That time was true of the log before the cut.
+    led.progress.lock().caught_up = CaughtUp::default();
+    cutting::begin(context, led, cut).await?;
+    if cut.tail < end {
+        return Ok(led.move_end(context, cut.tail).await);
     }
     match led.replica.unmatched_followers(led.leader_epoch, end) {
         Some(nodes) if nodes.is_empty() => {
-            Ok(Halt::Report(Box::new(Stored { keep: None, ..Stored::clone(&led.stored) }), 0))
+            let Stored { stop, aside, .. } = Stored::clone(&led.stored);
+            Ok(Halt::Report(Box::new(Stored { stop, aside, ..Stored::default() }), 0))
         }
         nodes => Err(Halt::Problem(format!(
             "It waits until the replicas on the brokers {:?} have compared their logs.",

@@ -168,7 +168,7 @@ pub(super) struct Plan {
     /// The number of the source's partitions.
     pub(super) partitions: usize,
     /// The part that each partition of an existing topic may keep.
-    pub(super) keep: Vec<Point>,
+    pub(super) keep: Vec<Stored>,
     /// The settings that the topic gets at once.
     pub(super) settings: Changes,
 }
@@ -295,6 +295,7 @@ async fn relate(
         _ => Vec::new(),
     };
     let shared = |index: usize| stops.get(index).map_or(Point::NOTHING, machine::shared);
-    plan.keep = (0..ours.partitions.len()).map(shared).collect();
-    Ok(())
+    let kept = |index| Stored { keep: Some(shared(index)), ..Stored::default() };
+    plan.keep = (0..ours.partitions.len()).map(kept).collect();
+    super::starts::plan_heads(context, image, source, name, plan).await.map_err(unanswered)
 }

@@ -16,17 +16,18 @@ use crate::api::context::Context;
 use crate::client::mirrors::link::Link;
 use crate::client::mirrors::state::{Mirror, Phase, Stop, plain_reason};
 use crate::client::mirrors::{ACTION, REPORT, entry_of, resource_with};
-use crate::client::{Cluster, offsets};
+use crate::client::offsets::{self, LATEST};
+use crate::client::{ClientError, Cluster};
 use crate::metadata::topics::TopicImage;
 use crate::metadata::{Image, mirrors};
-use crate::types::{Millis, TopicPartition};
+use crate::types::{Offset, TopicPartition};
 use crate::wire::messages::incremental_alter_configs::AlterConfigsResource;
 use crate::wire::messages::metadata::MetadataResponse;
 
 /// The least and the longest time between two rounds.
 const PAUSES: [Duration; 2] = [Duration::from_millis(50), Duration::from_secs(1)];
-/// The time in ListOffsets that stands for the end of a log.
-const LATEST: Millis = -1;
+
+type Ends = Result<BTreeMap<TopicPartition, Result<Offset, ClientError>>, ClientError>;
 
 /// A topic of the link that is not stopped.
 struct Topic {
@@ -44,6 +45,13 @@ impl Topic {
 
     fn mirrored(&self) -> Mirrored {
         (self.image.clone(), self.mirror.clone())
+    }
+
+    fn places(&self) -> impl Iterator<Item = TopicPartition> {
+        self.image
+            .partitions
+            .iter()
+            .map(|(number, _)| TopicPartition::new(&*self.image.name, number))
     }
 
     fn is_drained(&self) -> bool {
@@ -140,8 +148,9 @@ async fn look(
     let names: Vec<_> = topics.iter().map(|topic| topic.image.name.to_string()).collect();
     let metadata = source.metadata(Some(&names), false).await.map_err(|it| it.to_string())?;
     let (mut reports, mut level, mut outcome) = (Vec::new(), Vec::new(), Ok(()));
+    let ends = source_ends(source, topics.iter()).await;
     for topic in topics {
-        match next_step(source, &metadata, topic).await {
+        match next_step(&metadata, &ends, topic) {
             Ok(Some(report)) if entry_of(&report, ACTION) == Some("seal") => level.push(topic),
             Ok(report) => reports.extend(report),
             Err(why) => outcome = Err(why),
@@ -154,8 +163,9 @@ async fn look(
         return Err("The offsets of its groups are not copied yet.".to_owned());
     }
     // The ends may have moved during the round.
+    let ends = source_ends(source, level.iter().copied()).await;
     for topic in level {
-        match next_step(source, &metadata, topic).await {
+        match next_step(&metadata, &ends, topic) {
             Ok(report) => reports.extend(report),
             Err(why) => outcome = Err(why),
         }
@@ -180,9 +190,16 @@ async fn send_steps(
     leading::send(context, others).await;
 }
 
-async fn next_step(
-    source: &mut Cluster,
+/// The source's ends of the topics whose partitions have all stopped, with one request for each of its brokers.
+async fn source_ends(source: &mut Cluster, topics: impl Iterator<Item = &Topic>) -> Ends {
+    let places = topics.filter(|topic| topic.stops.is_some()).flat_map(Topic::places);
+    let times = places.map(|place| (place, LATEST)).collect();
+    offsets::list_offsets(source, &times, 0).await
+}
+
+fn next_step(
     metadata: &MetadataResponse,
+    ends: &Ends,
     topic: &Topic,
 ) -> Result<Option<AlterConfigsResource>, String> {
     let name = &*topic.image.name;
@@ -199,11 +216,12 @@ async fn next_step(
     }
     let Some(stops) = &topic.stops else { return Ok(None) };
     // Each partition was level at its own time. A producer may have written to it since.
-    let places = topic.image.partitions.iter().map(|(number, _)| TopicPartition::new(name, number));
-    let times: BTreeMap<_, _> = places.map(|place| (place, LATEST)).collect();
-    let ends = offsets::list_offsets(source, &times, 0).await.map_err(|it| it.to_string())?;
-    let ends: Result<Vec<_>, _> = ends.into_values().collect();
-    let ends = ends.map_err(|error| error.to_string())?;
+    let ends = ends.as_ref().map_err(ClientError::to_string)?;
+    let end = |place| match ends.get(&place) {
+        Some(end) => end.as_ref().copied().map_err(ClientError::to_string),
+        None => Err(format!("The source names no end of {place}.")),
+    };
+    let ends: Vec<_> = topic.places().map(end).collect::<Result<_, _>>()?;
     let ends = match crate::faults::is_planted("mirror-ends-not-compared") {
         true => stops.iter().map(|stop| stop.at.offset).collect(),
         false => ends,

@@ -14,8 +14,17 @@ const COLUMNS: &[Column] = &[
     ),
     ("vltava_mirror_lag_seconds", "Time since the partition last had all records of the source."),
 ];
-const COUNTERS: &[Column] =
-    &[("vltava_mirror_bytes_total", "Bytes that were copied from the source.")];
+const COUNTERS: &[Column] = &[
+    ("vltava_mirror_bytes_total", "Bytes that were copied from the source."),
+    (
+        "vltava_mirror_cut_records_total",
+        "Offsets that were cut with permission, and kept aside for a day.",
+    ),
+    (
+        "vltava_mirror_missed_records_total",
+        "Offsets that the source deleted before they were copied.",
+    ),
+];
 const COPIER: &[Column] =
     &[("vltava_mirror_copier_failures_total", "Rounds in which a part of the copier has failed.")];
 
@@ -32,7 +41,10 @@ pub(super) fn page(context: &Context) -> Page {
                 let labels = labels(&[("mirror", link), ("topic", topic), ("partition", &number)]);
                 let seconds = status.lag_ms.map(|ms| ms as f64 / 1_000.0);
                 lags.add_text(&[&labels], [status.lag().map(|lag| lag as f64), seconds]);
-                bytes.add_text(&[&labels], [Some(status.bytes as f64)]);
+                bytes.add_text(
+                    &[&labels],
+                    [status.bytes as f64, status.cut as f64, status.missed as f64].map(Some),
+                );
             }
         }
     }

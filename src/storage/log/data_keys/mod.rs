@@ -428,12 +428,14 @@ impl Segment {
 pub struct KeyReader(Arc<Place>);
 
 impl KeyReader {
-    /// The keys in `dir`; none if its name is not that of a partition's directory.
+    /// The keys in `dir`; none if it is neither a partition's directory nor a folder of records that were cut from one.
     pub fn open(dir: &Path, masters: MasterKeys) -> Option<Self> {
+        let is_aside = super::aside::time_of(dir.file_name()?.to_str()?).is_some();
+        let named = if is_aside { dir.parent()? } else { dir };
         let (Directory::Partition(at)
         | Directory::Future(at)
         | Directory::Stray(at)
-        | Directory::Deleted(at)) = names::directory(dir.file_name()?.to_str()?)
+        | Directory::Deleted(at)) = names::directory(named.file_name()?.to_str()?)
         else {
             return None;
         };

@@ -171,6 +171,11 @@ impl Files for WatchedFiles {
         self.call(from, |files| files.rename(from, to))
     }
 
+    fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
+        // A refusal says nothing about the device.
+        self.files.link(from, to)
+    }
+
     fn remove(&self, path: &Path) -> io::Result<()> {
         self.call(path, |files| files.remove(path))
     }

@@ -18,6 +18,7 @@ use crate::random::Random;
 use crate::types::{Millis, Offset, TopicPartition};
 use crate::wire::records::{BatchBuilder, ControlType, EndTxnMarker, split};
 
+mod aside;
 mod basics;
 mod cold;
 mod committed;

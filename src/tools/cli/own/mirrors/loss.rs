@@ -6,36 +6,57 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::report::{cell, columns, problem};
-use crate::client::mirrors::state::{Described, Phase, Status, Stop};
+use crate::client::mirrors::state::{Described, Loss, Phase, Status, Stop};
 use crate::types::PartitionId;
 
 /// The most partitions in a list of what a stop waits for.
 const LISTED_MAX: usize = 10;
 
-/// The records that a partition has, and its new source has not.
+const ASIDE: &str = "the records that are cut stay on their leader's disk for a day, for dump-log: --describe says where\n";
+
+/// The records that a partition has, and its source has not.
 #[derive(Serialize)]
 pub(super) struct Cut {
     pub(super) topic: String,
     pub(super) partition: PartitionId,
     pub(super) records: i64,
+    /// Those of them that are older than all of the source.
+    head: i64,
+    /// Whether the partition is copied again from its start.
+    whole: bool,
 }
 
 impl Cut {
     /// The cuts in the preview of a topic.
-    pub(super) fn all(topic: &str, lost: BTreeMap<PartitionId, i64>) -> Vec<Self> {
-        let lost = lost.into_iter().filter(|(_, records)| *records > 0);
-        lost.map(|(partition, records)| Self { topic: topic.to_owned(), partition, records })
-            .collect()
+    pub(super) fn all(topic: &str, lost: BTreeMap<PartitionId, Loss>) -> Vec<Self> {
+        let cut = |(partition, loss): (PartitionId, Loss)| {
+            let (records, head, whole) = (loss.total(), loss.head, loss.is_whole);
+            Self { topic: topic.to_owned(), partition, records, head, whole }
+        };
+        lost.into_iter().map(cut).filter(|cut| cut.records > 0).collect()
+    }
+
+    /// The lost records in words.
+    fn parts(&self) -> String {
+        let count = |count: i64| format!("{count} record{}", if count == 1 { "" } else { "s" });
+        let (head, tail) = (count(self.head), count(self.records - self.head));
+        match self.head {
+            _ if self.whole => format!("its {tail}, to be copied again from the source"),
+            0 => format!("its last {tail}, which the source lacks"),
+            all if all == self.records => format!("its first {head}, which the source lacks"),
+            _ => format!("its first {head} and its last {tail}, which the source lacks"),
+        }
     }
 }
 
 fn cut_lines(cuts: &[Cut], is_allowed: bool) -> String {
     let verb = if is_allowed { "loses" } else { "would lose" };
-    let line = |Cut { topic, partition, records }: &Cut| {
-        let noun = if *records == 1 { "record" } else { "records" };
-        format!("{topic}-{partition} {verb} its last {records} {noun}, which the source lacks\n")
-    };
-    cuts.iter().map(line).collect::<Vec<_>>().concat()
+    let line = |cut: &Cut| format!("{}-{} {verb} {}\n", cut.topic, cut.partition, cut.parts());
+    let mut text: String = cuts.iter().map(line).collect();
+    if is_allowed && !cuts.is_empty() {
+        text.push_str(ASIDE);
+    }
+    text
 }
 
 /// The cuts of a recovery, which makes them or not.
@@ -52,6 +73,11 @@ pub(super) fn cuts(cuts: &[Cut], is_allowed: bool) -> String {
     let mut text = cut_lines(cuts, is_allowed);
     if !is_allowed {
         text.push_str("nothing is started or cut: save what you need, then add --truncate\n");
+    }
+    if !is_allowed && cuts.iter().any(|cut| cut.head > 0) {
+        text.push_str(
+            "to keep the first records, give the link mirror.topic.properties.exclude=retention.*,cleanup.policy\n",
+        );
     }
     text
 }
@@ -154,7 +180,21 @@ pub(super) fn text(topics: &[Described]) -> String {
             total(topics)
         ),
     };
-    format!("{}\n{verdict}These topics accept writes now.\n", columns(&heads, &rows))
+    let expired: String = topics.iter().flat_map(expired_lines).collect();
+    format!("{}\n{verdict}{expired}These topics accept writes now.\n", columns(&heads, &rows))
+}
+
+/// The offsets at the source's start that retention had deleted here, if the stop was graceful.
+fn expired(topic: &Described, partition: PartitionId) -> Option<i64> {
+    let status = topic.partitions.iter().find(|status| status.partition == partition)?;
+    topic.mirror.is_in_order.then(|| status.stored.expired.unwrap_or(0))
+}
+
+fn expired_lines(topic: &Described) -> impl Iterator<Item = String> {
+    stops(topic).filter_map(|(partition, _)| {
+        let (name, count) = (&topic.topic, expired(topic, partition).filter(|count| *count > 0)?);
+        Some(format!("Retention has deleted the first {count} of the source's records in {name}-{partition}.\n"))
+    })
 }
 
 /// The same for programs.
@@ -169,6 +209,7 @@ pub(super) fn json(topics: &[Described]) -> Value {
                 "stopped_at": stop.at.offset,
                 "source_offset": stop.source_end,
                 "known_lost": known_lost(topic, stop),
+                "expired": expired(topic, partition),
                 "aborted_transactions": stop.aborted_count,
                 "aborted": aborted.collect::<Vec<_>>(),
             })

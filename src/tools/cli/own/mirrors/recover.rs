@@ -36,7 +36,7 @@ pub(super) async fn recover(parsed: &Parsed, cluster: &mut Cluster) -> Result<i3
 async fn cuts_of(cluster: &mut Cluster, topics: &[Described]) -> (Vec<Cut>, bool) {
     let (mut cuts, mut is_whole) = (Vec::new(), true);
     for Described { topic, partitions, .. } in topics {
-        if partitions.iter().all(|status| status.stored.keep.is_none()) {
+        if partitions.iter().all(|status| status.stored.keep.or(status.stored.proposed).is_none()) {
             continue;
         }
         match mirrors::preview_recovery(cluster, topic).await {

@@ -8,7 +8,7 @@ use crate::cli::own::units;
 use crate::cli::tool;
 use crate::client::mirrors::copier::CopierStatus;
 use crate::client::mirrors::link::{BOOTSTRAP, Link, is_secret};
-use crate::client::mirrors::state::{Described, Phase, State, Status};
+use crate::client::mirrors::state::{Aside, Described, Phase, State, Status};
 use crate::types::Millis;
 
 /// A partition that has not had all records of its source for so long lags.
@@ -150,7 +150,19 @@ pub(super) fn text(link: &Link, copier: &Copier, topics: &[&Described]) -> Strin
         "STATE",
         "NOTE",
     ];
-    format!("{text}\n{}", columns(&heads, &rows))
+    let aside: String = topics.iter().copied().flat_map(aside_lines).collect();
+    format!("{text}\n{}{aside}", columns(&heads, &rows))
+}
+
+/// The places of the records that a topic's partitions have cut in the last day.
+fn aside_lines(described: &Described) -> impl Iterator<Item = String> {
+    described.partitions.iter().filter_map(|status| {
+        let (topic, Aside { broker, path, .. }) = (&described.topic, status.stored.aside.as_ref()?);
+        Some(format!(
+            "{topic}-{}: the records that were cut are on broker {broker} in {path}\n",
+            status.partition
+        ))
+    })
 }
 
 /// The same for programs.
@@ -169,6 +181,9 @@ pub(super) fn json(link: &Link, copier: &Copier, topics: &[&Described]) -> Value
                 "bytes": status.bytes,
                 "problem": problem(status),
                 "stopped_at": status.stored.stop.as_ref().map(|stop| stop.at.offset),
+                "aside": status.stored.aside.as_ref().map(|Aside { broker, path, until }| {
+                    json!({"broker": broker, "path": path, "until": until})
+                }),
             })
         };
         json!({

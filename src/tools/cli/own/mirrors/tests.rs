@@ -6,7 +6,7 @@ use super::{TOOL, action_of, chosen, loss, report, start};
 use crate::cli::argparse::Parsed;
 use crate::client::mirrors::copier::{CopierStatus, Outcome, Part};
 use crate::client::mirrors::link::Link;
-use crate::client::mirrors::state::{Described, Mirror, Phase, Point, Status, Stop};
+use crate::client::mirrors::state::{Described, Loss, Mirror, Phase, Point, Status, Stop};
 
 /// The topic `t` of the link `east`, with one partition that has all records.
 pub(in crate::cli::own) fn level() -> Described {
@@ -138,9 +138,15 @@ fn a_recovery_names_its_cuts() {
         Some("recover")
     );
     assert!(action_of(&parsed("--delete --mirror m --dry-run")).is_err());
-    let cuts = loss::Cut::all("t", [(0, 0), (1, 3)].into());
+    let tail = Loss { tail: 3, ..Loss::default() };
+    let both = loss::cuts(&loss::Cut::all("t", [(0, Loss { head: 1, ..tail })].into()), false);
+    assert!(
+        both.starts_with("t-0 would lose its first 1 record and its last 3 records,"),
+        "{both}"
+    );
+    let cuts = loss::Cut::all("t", [(0, Loss::default()), (1, tail)].into());
     let (done, shown) = (loss::of_recovery(&cuts, true), loss::of_recovery(&cuts, false));
-    assert_eq!(done, "t-1 loses its last 3 records, which the source lacks\n");
+    assert!(done.starts_with("t-1 loses its last 3 records, which the source lacks\n"), "{done}");
     assert!(shown.starts_with("t-1 would lose") && shown.contains("--truncate"), "{shown}");
     assert_eq!(loss::of_recovery(&[], false), "");
 }

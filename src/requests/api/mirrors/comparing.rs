@@ -1,0 +1,309 @@
+//! Compares logs with the source's before they are fetched: by their leader epochs, and by their last batches.
+//!
+//! Epochs alone prove nothing, because a source that was restored uses its old ones again. A log that has more than its
+//! source, or other records, may be the only copy of them: the partition fails, unless the link follows such losses.
+
+use std::collections::BTreeMap;
+
+use super::asking::{self, Wanted, check, first};
+use super::checking::{Likeness, behind, is_copy, likeness};
+use super::copying::locate;
+use super::fetching::Job;
+use super::leading::Halt;
+use super::machine;
+use super::source::{self, Missing};
+use crate::api::context::Context;
+use crate::client::mirrors::link::FOLLOW_LOSSES;
+use crate::client::mirrors::state::Point;
+use crate::client::offsets::{EARLIEST, LATEST};
+use crate::client::{ClientError, Connection};
+use crate::error::ErrorCode;
+use crate::faults::is_planted;
+use crate::types::{LeaderEpoch, Millis, NONE, Offset, PartitionId, TopicIdPartition};
+use crate::wire::messages::metadata::{MetadataRequest, MetadataRequestTopic};
+use crate::wire::messages::offset_for_leader_epoch::{
+    EpochEndOffset, OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
+use crate::wire::records::BatchHeader;
+
+/// How long a leader with an epoch below that of the mirrored records counts as a former one, which is cut off from its
+/// controller. After that the source counts as restored.
+const FORMER_LEADER_MS: Millis = 60_000;
+/// The longest break between two answers of such a leader. After a longer one the time counts again.
+const BREAK_MS: Millis = 10_000;
+
+/// The source's answer for the last batch of a log.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Last {
+    /// It has the same one, or the log has no records.
+    Same,
+    /// It has another one, which compaction may explain, or the log ends in a gap.
+    Other,
+    Error(i16),
+    Silent,
+}
+
+/// A log that is being compared.
+struct Pending {
+    job: Job,
+    at: Point,
+    header: Option<BatchHeader>,
+    last: Last,
+}
+
+impl Pending {
+    async fn of(job: Job, cluster: Option<&str>, now: Millis) -> Result<Self, Halt> {
+        let at = locate(&job, cluster).await?;
+        let (led, mut header, mut last) = (&job.led, None, Last::Same);
+        if led.replica.view().await?.log_start_offset() < at.offset {
+            let bytes = led.replica.read_bytes(at.offset - 1, 0).await?;
+            header = first(&bytes).map(|batch| *batch.header());
+            // A producer may have chosen a time in the future.
+            let written_at = header.map(|it| it.max_timestamp).filter(|at| (0..=now).contains(at));
+            let written_at = written_at.unwrap_or(0);
+            led.progress.lock().caught_up.begin(led.stored.caught_up_at.unwrap_or(written_at));
+            last = if header.is_some() { Last::Silent } else { Last::Other };
+        }
+        if is_planted("mirror-trusts-epochs") {
+            (header, last) = (None, Last::Same);
+        }
+        Ok(Self { job, at, header, last })
+    }
+}
+
+/// The offset from which each log may be fetched. `cluster` is the id that the source's broker has named.
+pub(super) async fn compare(
+    context: &Context,
+    connection: &Connection,
+    cluster: Option<&str>,
+    jobs: Vec<Job>,
+) -> Result<Vec<(TopicIdPartition, Result<Offset, Halt>)>, ClientError> {
+    let (mut results, mut all) = (Vec::new(), Vec::new());
+    for job in jobs {
+        let id = job.led.replica.id;
+        match Pending::of(job, cluster, context.clock.now()).await {
+            Ok(pending) => all.push(pending),
+            Err(halt) => results.push((id, Err(halt))),
+        }
+    }
+    let mut ends = epoch_ends(connection, &all).await?;
+    ask_last_batches(connection, &mut all).await?;
+    for one in all {
+        let replica = &one.job.led.replica;
+        let answer = ends.remove(&(replica.name.topic.clone(), replica.name.partition));
+        let agreed = agree(context, connection, &one, answer).await;
+        results.push((replica.id, agreed.map(|()| one.at.offset)));
+    }
+    Ok(results)
+}
+
+/// Asks where the last epoch of each log ends at the source (OffsetForLeaderEpoch, which Kafka has from 2.1 on).
+async fn epoch_ends(
+    connection: &Connection,
+    all: &[Pending],
+) -> Result<BTreeMap<(String, PartitionId), EpochEndOffset>, ClientError> {
+    let (mut topics, mut ends) = (Vec::<OffsetForLeaderTopic>::new(), BTreeMap::new());
+    for Pending { job, at, .. } in all.iter().filter(|one| one.at.epoch != NONE) {
+        let name = &job.led.replica.name;
+        if topics.last().is_none_or(|last| last.topic != name.topic) {
+            topics.push(OffsetForLeaderTopic { topic: name.topic.clone(), ..Default::default() });
+        }
+        if let Some(last) = topics.last_mut() {
+            last.partitions.push(OffsetForLeaderPartition {
+                partition: name.partition,
+                current_leader_epoch: job.source_epoch,
+                leader_epoch: at.epoch,
+                ..Default::default()
+            });
+        }
+    }
+    if !topics.is_empty() {
+        let request = OffsetForLeaderEpochRequest { replica_id: -1, topics, ..Default::default() };
+        for topic in connection.ask(&request).await?.topics {
+            let answers = topic.partitions.into_iter();
+            ends.extend(answers.map(|answer| ((topic.topic.clone(), answer.partition), answer)));
+        }
+    }
+    Ok(ends)
+}
+
+async fn ask_last_batches(connection: &Connection, all: &mut [Pending]) -> Result<(), ClientError> {
+    let (mut wanted, mut asked) = (Vec::new(), Vec::new());
+    for Pending { job, at, header, last } in all {
+        let Some(header) = *header else { continue };
+        wanted.push(Wanted { job, offset: at.offset - 1, size: header.size_in_bytes() });
+        asked.push((header, last));
+    }
+    let asking = asking::batches(connection, &wanted, |index, answer| {
+        let (ours, last) = &mut asked[index];
+        **last = match answer {
+            Ok(theirs) if is_copy(ours, theirs.header()) => Last::Same,
+            Ok(_) => Last::Other,
+            Err(code) => Last::Error(code),
+        };
+    });
+    asking.await
+}
+
+/// Ends well if the source still has the records of the log, as far as it has those offsets.
+async fn agree(
+    context: &Context,
+    connection: &Connection,
+    one: &Pending,
+    answer: Option<EpochEndOffset>,
+) -> Result<(), Halt> {
+    let Pending { job, at, last, .. } = one;
+    let mut shared = shared_by_epochs(job, *at, answer).await?;
+    let is_former = is_former_leader(context, job, at.epoch);
+    if shared >= at.offset {
+        match *last {
+            Last::Same => return Ok(()),
+            Last::Silent => return Err(asking::no_batch(at.offset - 1)),
+            // Either the source has deleted that offset, or its log is shorter.
+            Last::Error(code) if code == ErrorCode::OffsetOutOfRange.code() => {
+                shared = shared.min(asking::offset(connection, job, LATEST).await?);
+            }
+            Last::Error(code) => check(code)?,
+            Last::Other => {}
+        }
+    }
+    let differs = match first_difference(connection, job, shared).await {
+        // The comparison after the cut looks again.
+        Err(_) if shared < at.offset => None,
+        found => found?,
+    };
+    match differs {
+        Some(offset) => {
+            let why = format!("The source has other records from about offset {offset} on.");
+            Err(lose(context, connection, job, offset, &why).await?)
+        }
+        None if shared >= at.offset => Ok(()),
+        None if is_former => {
+            let text = "The source names a leader that is older than the mirrored records.";
+            Err(Halt::Problem(text.to_owned()))
+        }
+        None => Err(lose_tail(context, connection, job, shared..at.offset).await?),
+    }
+}
+
+/// The end of the records that the epochs of the source allow for, in a log that ends at `at`.
+async fn shared_by_epochs(
+    job: &Job,
+    at: Point,
+    answer: Option<EpochEndOffset>,
+) -> Result<Offset, Halt> {
+    if at.epoch == NONE {
+        return Ok(at.offset);
+    }
+    let answer = answer.ok_or(ErrorCode::UnknownServerError)?;
+    check(answer.error_code)?;
+    if job.source_epoch < at.epoch && job.led.mirror.source_topic.is_zero() {
+        return Err(job.led.fail(format!(
+            "The source's leader epoch {} is below {} of the mirrored records: its topic is another one.",
+            job.source_epoch, at.epoch
+        )));
+    }
+    let keep = match answer.end_offset < 0 || answer.leader_epoch < 0 {
+        // It does not know the epoch.
+        true => Point { offset: at.offset, epoch: job.source_epoch },
+        false => Point { offset: answer.end_offset, epoch: answer.leader_epoch },
+    };
+    if keep.offset >= at.offset && keep.epoch >= at.epoch {
+        return Ok(at.offset);
+    }
+    let looking = job.led.with_log(move |_, log| {
+        Ok(machine::cut_point(&log.view().epochs(), log.log_end_offset(), keep))
+    });
+    looking.await
+}
+
+/// Whether the source's leader is older than records of `epoch`, and may still be one that was replaced.
+fn is_former_leader(context: &Context, job: &Job, epoch: LeaderEpoch) -> bool {
+    let (now, mut progress) = (context.clock.monotonic(), job.led.progress.lock());
+    let known = progress.older_leader.take().filter(|seen| now - seen.end <= BREAK_MS);
+    let since = known.map_or(now, |seen| seen.start);
+    progress.older_leader = (job.source_epoch < epoch).then_some(since..now);
+    job.source_epoch < epoch && now - since < FORMER_LEADER_MS
+}
+
+/// The end of the last batch that both logs have, if a batch before `end` differs. Two logs that have parted never
+/// agree again, so this is a binary search. It begins with the last batch.
+async fn first_difference(
+    connection: &Connection,
+    job: &Job,
+    end: Offset,
+) -> Result<Option<Offset>, Halt> {
+    if is_planted("mirror-trusts-epochs") {
+        return Ok(None);
+    }
+    let start = job.led.replica.view().await?.log_start_offset();
+    let mut low = start.max(asking::offset(connection, job, EARLIEST).await?);
+    if low >= end {
+        return Ok(None);
+    }
+    let mut high = end.min(asking::offset(connection, job, LATEST).await?);
+    let (mut shared, mut differs, mut offset) = (low, false, high - 1);
+    while low < high {
+        let bytes = asking::batch(connection, job, offset).await?;
+        let theirs = first(&bytes).filter(|batch| behind(batch.header()) > offset);
+        let theirs = theirs.ok_or_else(|| asking::no_batch(offset))?;
+        let (base, next) = (theirs.header().base_offset, behind(theirs.header()));
+        if base >= high {
+            // Compaction has left the source nothing from `offset` on.
+            high = offset;
+        } else {
+            let ours = job.led.replica.read_bytes(base.max(offset), 0).await?;
+            match first(&ours).map_or(Likeness::Unknown, |ours| likeness(&ours, &theirs)) {
+                Likeness::Same => (low, shared) = (next, next),
+                Likeness::Different => (high, differs) = (base.min(offset), true),
+                Likeness::Unknown if next >= high => high = base.min(offset),
+                Likeness::Unknown => low = next,
+            }
+        }
+        offset = low.midpoint(high).min(high.saturating_sub(1));
+    }
+    Ok(differs.then_some(shared.min(end)))
+}
+
+/// The report of a log whose last `offsets` the source has lost.
+pub(super) async fn lose_tail(
+    context: &Context,
+    connection: &Connection,
+    job: &Job,
+    offsets: std::ops::Range<Offset>,
+) -> Result<Halt, Halt> {
+    let why = format!(
+        "The source has lost the records of the offsets {} to {}.",
+        offsets.start,
+        offsets.end - 1
+    );
+    lose(context, connection, job, offsets.start, &why).await
+}
+
+/// The report of a log that the source shares only below `offset`.
+async fn lose(
+    context: &Context,
+    connection: &Connection,
+    job: &Job,
+    offset: Offset,
+    why: &str,
+) -> Result<Halt, Halt> {
+    let led = &job.led;
+    if is_planted("mirror-follows-losses") {
+        return Ok(led.move_end(context, offset).await);
+    }
+    // The answers were for a name, which another topic may have by now.
+    let name = &led.replica.name.topic;
+    let topics =
+        Some(vec![MetadataRequestTopic { name: Some(name.clone()), ..Default::default() }]);
+    let request =
+        MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() };
+    match source::find(&connection.ask(&request).await?, name, &led.mirror) {
+        Err(Missing::ForNow(why)) => Err(Halt::Problem(why)),
+        Err(Missing::ForGood(why)) => Ok(led.fail(why)),
+        Ok(_) => {
+            let keep = Point { offset, epoch: led.leader_epoch };
+            Ok(led.must_cut(keep, why, led.link(context).is_on(FOLLOW_LOSSES)))
+        }
+    }
+}

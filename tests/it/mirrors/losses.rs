@@ -1,0 +1,290 @@
+//! A mirror keeps its records when its source loses, replaces or deletes some, and cuts only with permission.
+
+use std::path::Path;
+use std::process::Command;
+
+use vltava_network::client::mirrors::link::FOLLOW_LOSSES;
+use vltava_network::client::offsets::{self, EARLIEST, LATEST};
+use vltava_protocol::types::TopicPartition;
+use vltava_protocol::wire::messages::delete_records::{
+    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
+};
+
+use super::*;
+use crate::cluster::{text, vltava};
+use crate::live::QUICK;
+
+const EXCLUDE: &str = "mirror.topic.properties.exclude";
+const DAY_MS: i64 = 86_400_000;
+
+fn node() -> Cluster {
+    Cluster::combined(1, &[&QUICK[..], &["log.cleaner.backoff.ms=100"]].concat())
+}
+
+fn create(cluster: &Cluster, settings: &[&str]) {
+    let mut arguments = vec!["--create", "--topic", "t"];
+    arguments.extend(settings.iter().flat_map(|setting| ["--config", *setting]));
+    assert!(cluster.tool("topics", &arguments, "").contains("Created topic"));
+}
+
+fn configure(cluster: &Cluster, setting: &str) {
+    let topic =
+        ["--entity-type", "topics", "--entity-name", "t", "--alter", "--add-config", setting];
+    assert!(cluster.tool("configs", &topic, "").contains("Completed"));
+}
+
+fn connect(cluster: &Cluster, source: &Cluster, more: &[(&str, &str)]) {
+    let address = source.bootstrap();
+    let all = [("bootstrap.servers", address.as_str()), ("mirror.sync.interval.ms", "100")];
+    let settings = all.iter().chain(more).map(|(key, value)| ((*key).into(), (*value).into()));
+    let link = Link { name: "other".to_owned(), settings: settings.collect() };
+    ask(cluster, async |it| mirrors::create(it, &link).await).expect("a link");
+}
+
+fn alter(cluster: &Cluster, key: &str, value: Option<&str>) {
+    let changes = BTreeMap::from([(key.to_owned(), value.map(str::to_owned))]);
+    ask(cluster, async |it| mirrors::alter(it, "other", changes).await).expect("a change");
+}
+
+fn tool(cluster: &Cluster, arguments: &[&str]) -> String {
+    cluster.tool("cluster-mirrors", &[&["--mirror", "other"], arguments].concat(), "")
+}
+
+/// Writes one batch with one record.
+fn write_record(cluster: &Cluster, key: &str, value: Option<&str>, age_ms: i64) {
+    let now = std::time::UNIX_EPOCH.elapsed().expect("a clock").as_millis();
+    let (time, mut batch) = (i64::try_from(now).expect("a time") - age_ms, BatchBuilder::new());
+    batch.append(time, Some(key.as_bytes()), value.map(str::as_bytes));
+    let request = requests::produce("t", 0, batch.build());
+    until("the record is taken", || {
+        let answer = ask(cluster, async |it| it.any().await?.send(&request, 12).await);
+        requests::produced(&answer.expect("an answer")).error_code == 0
+    });
+}
+
+fn write(cluster: &Cluster, value: &str, count: usize) {
+    (0..count).for_each(|_| write_record(cluster, "k", Some(value), 0));
+}
+
+fn delete_before(cluster: &Cluster, offset: i64) {
+    let partitions = vec![DeleteRecordsPartition { offset, ..Default::default() }];
+    let topics =
+        vec![DeleteRecordsTopic { name: "t".to_owned(), partitions, ..Default::default() }];
+    let request = DeleteRecordsRequest { topics, timeout_ms: 30_000, ..Default::default() };
+    let answer = ask(cluster, async |it| it.ask(&request).await).expect("an answer");
+    assert_eq!(answer.topics[0].partitions[0].low_watermark, offset);
+}
+
+/// The start and the end of the log.
+fn span(cluster: &Cluster) -> [i64; 2] {
+    [EARLIEST, LATEST].map(|time| {
+        let found = ask(cluster, async |it| {
+            it.metadata(Some(&["t".to_owned()]), false).await?;
+            offsets::list_offsets(it, &[(TopicPartition::new("t", 0), time)].into(), 0).await
+        });
+        found.ok().and_then(|all| all.into_values().next()?.ok()).unwrap_or(-1)
+    })
+}
+
+/// Waits until the mirror has the source's `end`, and returns its start after one more answer of the source.
+fn await_end(cluster: &Cluster, end: i64) -> i64 {
+    let reached = await_state(cluster, "the end arrives", |it| {
+        let status = &it.partitions[0];
+        assert_eq!(status.stored.failure, None);
+        (status.end, status.source_end) == (Some(end), Some(end))
+    });
+    let contact_at = reached.partitions[0].contact_at;
+    await_state(cluster, "the next answer", |it| it.partitions[0].contact_at > contact_at);
+    span(cluster)[0]
+}
+
+fn await_failure(cluster: &Cluster, reason: &str) {
+    let failed = await_state(cluster, reason, |it| {
+        assert_ne!(it.mirror.phase, Phase::Stopped);
+        it.partitions[0].stored.failure.is_some()
+    });
+    let why = failed.partitions[0].stored.failure.as_deref().unwrap_or_default();
+    assert!(why.contains(reason), "{why}");
+}
+
+fn pause(cluster: &Cluster) {
+    change(cluster, Action::Pause);
+    await_phase(cluster, Phase::Paused);
+}
+
+/// The output of `dump-log` for the segments in a folder.
+fn dump(folder: &Path) -> String {
+    let files = std::fs::read_dir(folder).expect("a folder").flatten().map(|file| file.path());
+    let logs = files.filter(|path| path.extension().is_some_and(|ending| ending == "log"));
+    let dumped = logs.map(|path| {
+        let output = vltava().args(["dump-log", "--print-data-log", "--files"]).arg(path).output();
+        text(&output.expect("a tool"))
+    });
+    dumped.collect()
+}
+
+fn count(cluster: &Cluster, text: &str) -> usize {
+    dump(&cluster.dir(1).join("data/t-0")).matches(text).count()
+}
+
+/// The folder of the last cut, and the number of its records with `value`.
+fn aside(cluster: &Cluster, value: &str) -> (String, usize) {
+    let described = await_state(cluster, "a cut", |it| it.partitions[0].stored.aside.is_some());
+    let path = described.partitions[0].stored.aside.clone().expect("it was met").path;
+    let count = dump(Path::new(&path)).matches(&format!("payload: {value}")).count();
+    (path, count)
+}
+
+/// Replaces one folder of a node by a copy of another, while the node is down.
+fn copy_folder(cluster: &mut Cluster, from: &str, to: &str) {
+    cluster.stop(1);
+    let (from, to) = (cluster.dir(1).join(from), cluster.dir(1).join(to));
+    let _ = std::fs::remove_dir_all(&to);
+    assert!(Command::new("cp").arg("-a").args([from, to]).status().expect("a tool").success());
+    cluster.start(1);
+}
+
+#[test]
+fn a_restored_source_takes_no_record_without_permission() {
+    let (mut east, west) = (node(), node());
+    create(&east, &[]);
+    write(&east, "first", 5);
+    copy_folder(&mut east, "data", "copy");
+    write(&east, "lost", 5);
+    connect(&west, &east, &[]);
+    until("the mirror starts", || start(&west, true).is_ok());
+    await_end(&west, 10);
+
+    // The log is shorter. The permission of the start does not count.
+    copy_folder(&mut east, "copy", "data");
+    await_failure(&west, "lost the records of the offsets 5 to 9");
+    assert!(tool(&west, &["--recover"]).contains("t-0 would lose its last 5 records"));
+    await_failure(&west, "lost the records");
+    assert_eq!(span(&west), [0, 10]);
+
+    // It grows to the same end in the same epoch.
+    write(&east, "other", 5);
+    change(&west, Action::Stop);
+    change(&west, Action::Recover);
+    await_failure(&west, "other records from about offset 5 on");
+    change(&west, Action::Resume);
+    assert!(tool(&west, &["--recover", "--truncate"]).contains("t-0 loses its last 5 records"));
+    until("the source's records arrive", || count(&west, "payload: other") == 5);
+    let (path, lost) = aside(&west, "lost");
+    assert_eq!((lost, count(&west, "payload: lost")), (5, 0));
+    assert!(tool(&west, &["--describe"]).contains(&format!("on broker 1 in {path}")));
+
+    // That permission is used up, and the link can give the next one.
+    copy_folder(&mut east, "copy", "data");
+    await_failure(&west, "lost the records");
+    alter(&west, FOLLOW_LOSSES, Some("true"));
+    until("the mirror follows", || {
+        change(&west, Action::Recover);
+        span(&west) == [0, 5]
+    });
+    await_end(&west, 5);
+    let (later, other) = aside(&west, "other");
+    assert_eq!(other, 5);
+
+    let old = Path::new(&path).with_file_name("cut.1");
+    std::fs::rename(&path, &old).expect("renamed");
+    until("the old records are removed", || !old.exists());
+    assert!(Path::new(&later).exists());
+}
+
+#[test]
+fn the_start_of_the_source_is_followed_only_in_a_deletion() {
+    let (east, west) = (node(), node());
+    create(&east, &[]);
+    write(&east, "first", 6);
+    connect(&west, &east, &[]);
+    until("the mirror starts", || start(&west, false).is_ok());
+    await_end(&west, 6);
+    delete_before(&east, 2);
+    until("the deletion is followed", || span(&west) == [2, 6]);
+
+    // After a break it could be a loss. The mirror goes on behind the gap.
+    pause(&west);
+    write(&east, "missed", 3);
+    delete_before(&east, 8);
+    change(&west, Action::Resume);
+    assert_eq!(await_end(&west, 9), 2);
+    assert_eq!((count(&west, "payload: first"), count(&west, "payload: missed")), (6, 1));
+
+    // With a retention of its own it follows no deletion.
+    alter(&west, EXCLUDE, Some("retention.ms"));
+    write(&east, "later", 2);
+    await_end(&west, 11);
+    delete_before(&east, 10);
+    write(&east, "later", 1);
+    assert_eq!(await_end(&west, 12), 2);
+
+    // Nor does it need a record behind the gap.
+    pause(&west);
+    write(&east, "missed", 2);
+    delete_before(&east, 14);
+    change(&west, Action::Stop);
+    assert!(await_phase(&west, Phase::Stopped).mirror.is_in_order);
+    assert_eq!(span(&west), [2, 14]);
+}
+
+#[test]
+fn a_stop_and_the_way_back_look_at_the_oldest_records() {
+    let (east, west) = (node(), node());
+    create(&east, &["retention.ms=-1"]);
+    (0..4).for_each(|_| write_record(&east, "k", Some("old"), 10 * DAY_MS));
+    create(&west, &["retention.ms=604800000"]);
+    connect(&west, &east, &[(EXCLUDE, "retention.ms")]);
+    until("the mirror starts", || start(&west, false).is_ok());
+    until("retention deletes them", || span(&west) == [4, 4]);
+    write(&east, "new", 2);
+
+    alter(&west, EXCLUDE, None);
+    change(&west, Action::Stop);
+    await_failure(&west, "It lacks the offsets 0 to 3");
+    change(&west, Action::Resume);
+    alter(&west, EXCLUDE, Some("retention.ms"));
+    configure(&west, "retention.ms=604800000");
+    change(&west, Action::Recover);
+    let said = tool(&west, &["--stop"]);
+    assert!(said.contains("deleted the first 4 of the source's records in t-0"), "{said}");
+
+    connect(&east, &west, &[(EXCLUDE, "retention.ms")]);
+    let preview = || ask(&east, async |it| mirrors::preview(it, "other", "t").await).ok();
+    until("nothing would go", || preview() == Some([(0, Loss::default())].into()));
+    alter(&east, EXCLUDE, None);
+    until("the head would go", || {
+        preview() == Some([(0, Loss { head: 4, ..Loss::default() })].into())
+    });
+    let said = tool(&east, &["--start", "--topics", "t"]);
+    assert!(said.contains("t-0 would lose its first 4 records"), "{said}");
+    assert_eq!(span(&east), [0, 6]);
+    start(&east, true).expect("the way back");
+    assert_eq!(await_end(&east, 6), 4);
+    assert_eq!(aside(&east, "old").1, 4);
+}
+
+#[test]
+fn a_compacted_partition_that_may_have_missed_a_tombstone_is_copied_again() {
+    let (east, mut west) = (node(), node());
+    let eager = ["delete.retention.ms=100", "segment.ms=50", "min.cleanable.dirty.ratio=0.01"];
+    create(&east, &[&["cleanup.policy=compact"], &eager[..]].concat());
+    write_record(&east, "gone", Some("stale"), 0);
+    connect(&west, &east, &[]);
+    until("the mirror starts", || start(&west, false).is_ok());
+    await_end(&west, 1);
+    pause(&west);
+    write_record(&east, "gone", None, 0);
+    until("the source removes the tombstone", || {
+        write(&east, "filler", 1);
+        count(&east, "key: gone") == 0 && count(&east, "payload: filler") > 0
+    });
+    west.stop(1);
+    west.start(1);
+    change(&west, Action::Stop);
+    await_failure(&west, "delete.retention.ms");
+    change(&west, Action::RecoverAndTruncate);
+    assert!(await_phase(&west, Phase::Stopped).mirror.is_in_order);
+    assert_eq!((count(&west, "key: gone"), aside(&west, "stale").1), (0, 1));
+    assert_eq!(span(&west)[1], span(&east)[1]);
+}
