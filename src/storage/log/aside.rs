@@ -8,8 +8,8 @@
 //! ```
 //!
 //! Neither Kafka nor a start of this program looks into folders of a partition's directory, and they are deleted with
-//! it. A folder gets its name when all in it is durable. Segments that leave the log as a whole get a second name there,
-//! which takes neither time nor room.
+//! it. A folder gets its name when all in it is durable. Segments that leave the log as a whole get a second name
+//! there, which takes neither time nor room.
 
 use std::io;
 use std::ops::Range;

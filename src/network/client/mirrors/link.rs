@@ -102,18 +102,13 @@ pub fn is_secret(key: &str) -> bool {
     is_of_security(key) && !OPEN_ENDS.iter().any(|end| key.ends_with(end))
 }
 
-/// The parts of a list with commas.
-fn items(list: &str) -> impl Iterator<Item = &str> {
-    list.split(',').map(str::trim).filter(|item| !item.is_empty())
-}
-
 /// The word for a topic with these settings, if its records are in object storage.
 pub fn remote_kind<'a>(setting: impl Fn(&str) -> Option<&'a str>) -> Option<&'static str> {
     let is_on = |key: &str| setting(key).is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
     REMOTE_SWITCHES.into_iter().find(|(key, _)| is_on(key)).map(|(_, kind)| kind)
 }
 
-/// The regular expressions of a list. A comma within brackets of any kind, or in a quotation, is part of its expression.
+/// The regular expressions of a list. A comma within any brackets, or in a quotation, is part of its expression.
 fn expressions(list: &str) -> Vec<&str> {
     let (mut found, mut from, mut at) = (Vec::new(), 0, 0);
     // The end of the innermost brackets is the last.
@@ -181,7 +176,7 @@ impl Link {
             // Earlier releases split at each comma, and may have stored a list that compiles only in that way.
             let whole: Result<_, _> = expressions(list).into_iter().map(re2::compile).collect();
             whole.unwrap_or_else(|_| {
-                items(list).filter_map(|item| re2::compile(item).ok()).collect()
+                list_items(list).filter_map(|item| re2::compile(item).ok()).collect()
             })
         };
         let included = if matches!(kind, "topics" | "remote.topics" | "acls") { "" } else { ".*" };

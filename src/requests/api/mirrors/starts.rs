@@ -1,7 +1,7 @@
 //! The log start offset of the source: when a log follows it, and the check of both starts at a graceful stop.
 //!
-//! A start that moves while one leader answers on one connection is a deletion, by retention or by a person. One that is
-//! found later after a break may be a loss. A deletion is followed only if the link copies the settings of retention,
+//! A start that moves while one leader answers on one connection is a deletion, by retention or by a person. One that
+//! is found after a break may be a loss. A deletion is followed only if the link copies the settings of retention,
 //! and the source's keep as much as those here.
 
 use std::collections::BTreeMap;
