@@ -7,24 +7,30 @@ use tracing_subscriber::EnvFilter;
 
 use super::{complain, say};
 use crate::faults::PLANTED;
-use crate::sim::{Counts, Finding, Plan, run as simulate, run_mirrors};
+use crate::sim::{Counts, Finding, Plan, find_planted, run as simulate, run_mirrors};
 
 pub(super) const USAGE: &str = "\
-usage: vltava sim [--seed N] [--seeds N] [--steps N] [--jobs N] [--verbose] [--mirrors] [--plans]
+usage: vltava sim [--seed N] [--seeds N] [--steps N] [--jobs N] [--verbose] [--mirrors] [--plant NAME] [--plans]
 
-Simulates whole clusters in memory: machines, networks and disks that fail, and clients that must not notice. A seed
-repeats a run. Prints what is wrong, and exits with 1 if there is anything. Also prints how often things have happened
-in the runs without findings.
+Simulates whole clusters in memory: machines, networks and disks that fail, an operator at work, and clients that must
+not notice. A seed repeats a run. Prints what is wrong, and exits with 1 if there is anything. Also prints how often
+things have happened in the runs without findings.
 
   --seed N       the first seed (default: 0)
   --seeds N      the number of runs, with one seed after the other (default: 1)
   --steps N      the steps of each run until all faults end (default: 60)
   --jobs N       the runs at the same time (default: one for each core)
   --mirrors      simulate two clusters that mirror a topic, stop the mirror and take the way back
+  --plant NAME   plant a mistake, in a debug build or one with the feature faults. The name all tries each mistake
+                 with up to --seeds seeds (default: 1000), prints the first that finds it, and exits with 1 if none does
   --plans        instead, measure plans of moves for 200 brokers and 50,000 partitions
   --verbose, -v  print each step; RUST_LOG=info shows the nodes' own log too
 ";
 
+/// The seeds that `--plant all` tries for each mistake.
+const SEEDS_FOR_EACH: u64 = 1_000;
+
+#[derive(Default)]
 struct Options {
     first: u64,
     count: u64,
@@ -33,6 +39,15 @@ struct Options {
     is_loud: bool,
     has_mirrors: bool,
     planted: Option<&'static str>,
+    plants_all: bool,
+}
+
+impl Options {
+    /// The run with this number.
+    const fn plan(&self, number: u64) -> Plan {
+        let seed = self.first.wrapping_add(number);
+        Plan { seed, steps: self.steps, is_loud: self.is_loud, planted: self.planted }
+    }
 }
 
 /// Runs the simulations. The process's exit code.
@@ -55,6 +70,9 @@ pub(super) fn run(arguments: &[String]) -> i32 {
         let log = tracing_subscriber::fmt().with_env_filter(EnvFilter::from_default_env());
         log.without_time().with_ansi(false).with_writer(std::io::stderr).init();
     }
+    if options.plants_all {
+        return plant_all(&options);
+    }
     let (next, findings) = (AtomicU64::new(0), AtomicUsize::new(0));
     let mut counts = Counts::default();
     thread::scope(|scope| {
@@ -68,6 +86,29 @@ pub(super) fn run(arguments: &[String]) -> i32 {
     i32::from(findings > 0)
 }
 
+/// Looks for each mistake that can be planted. The process's exit code.
+fn plant_all(options: &Options) -> i32 {
+    let (next, missed) = (AtomicUsize::new(0), AtomicUsize::new(0));
+    let search = || {
+        while let Some(name) = PLANTED.get(next.fetch_add(1, Ordering::Relaxed)).copied() {
+            let seeds = (0..options.count).map(|number| options.plan(number).seed);
+            match find_planted(Plan { planted: Some(name), ..options.plan(0) }, seeds) {
+                Some(Finding { seed, findings, .. }) => {
+                    say(&format!("{name}: seed {seed}: {}\n", findings[0].trim_start()));
+                }
+                None => {
+                    missed.fetch_add(1, Ordering::Relaxed);
+                    say(&format!("{name}: NOT FOUND in {} seeds\n", options.count));
+                }
+            }
+        }
+    };
+    thread::scope(|scope| (0..options.jobs).for_each(|_| drop(scope.spawn(search))));
+    let missed = missed.into_inner();
+    say(&format!("sim: {} planted mistakes, {missed} not found\n", PLANTED.len()));
+    i32::from(missed > 0)
+}
+
 /// Takes one seed after the other. Returns the counts of its runs.
 fn work(options: &Options, next: &AtomicU64, findings: &AtomicUsize) -> Counts {
     let mut counts = Counts::default();
@@ -76,12 +117,7 @@ fn work(options: &Options, next: &AtomicU64, findings: &AtomicUsize) -> Counts {
         if number >= options.count {
             return counts;
         }
-        let plan = Plan {
-            seed: options.first.wrapping_add(number),
-            steps: options.steps,
-            is_loud: options.is_loud,
-            planted: options.planted,
-        };
+        let plan = options.plan(number);
         let outcome = if options.has_mirrors { run_mirrors(plan) } else { simulate(plan) };
         match outcome {
             Ok(more) => counts.add(&more),
@@ -99,17 +135,17 @@ fn report(finding: &Finding, options: &Options) -> String {
     steps.iter().for_each(|step| text += &format!("  {step}\n"));
     finding.findings.iter().for_each(|one| text += &format!("  WRONG {one}\n"));
     let kind = if options.has_mirrors { " --mirrors" } else { "" };
+    let plant = options.planted.map(|name| format!(" --plant {name}")).unwrap_or_default();
     text + &format!(
-        "  repeat: vltava sim{kind} --seed {} --steps {}\n",
+        "  repeat: vltava sim{kind}{plant} --seed {} --steps {}\n",
         finding.seed, options.steps
     )
 }
 
 fn parse(arguments: &[String]) -> Result<Options, String> {
     let cores = thread::available_parallelism().map_or(1, usize::from);
-    let (first, count, steps, jobs) = (0, 1, 60, cores);
-    let mut options =
-        Options { first, count, steps, jobs, is_loud: false, has_mirrors: false, planted: None };
+    let mut options = Options { steps: 60, jobs: cores, ..Options::default() };
+    let mut count = None;
     let mut rest = arguments.iter();
     while let Some(argument) = rest.next() {
         let (name, given) = match argument.split_once('=') {
@@ -125,7 +161,7 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
         let size = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
         match name {
             "--seed" => options.first = number()?,
-            "--seeds" => options.count = number()?,
+            "--seeds" => count = Some(number()?),
             "--steps" => options.steps = size(number()?),
             "--jobs" => options.jobs = size(number()?).clamp(1, 1_024),
             "--verbose" | "-v" => options.is_loud = true,
@@ -133,10 +169,15 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
             "--plant" => {
                 let wanted = value()?;
                 let found = PLANTED.iter().copied().find(|known| *known == wanted);
-                options.planted = Some(found.ok_or(format!("nobody can plant {wanted} here"))?);
+                options.plants_all = wanted == "all" && !PLANTED.is_empty();
+                if found.is_none() && !options.plants_all {
+                    return Err(format!("nobody can plant {wanted} here"));
+                }
+                options.planted = found;
             }
             other => return Err(format!("there is no option {other}")),
         }
     }
+    options.count = count.unwrap_or(if options.plants_all { SEEDS_FOR_EACH } else { 1 });
     Ok(options)
 }

@@ -120,8 +120,7 @@ impl World {
         places.push(TopicPartition::new("__share_group_state", 0));
         let place = self.random.one(&places);
         let leader = self.metadata.leader(place);
-        let node = self.homes.iter().position(|home| Some(home.id) == leader);
-        let Some(node) = node.filter(|node| self.may_die(*node)) else { return };
+        let Some(node) = self.node_with(leader).filter(|node| self.may_die(*node)) else { return };
         self.diary.note(format!("node {} leads {place}, and fails", self.homes[node].id));
         self.diary.count(Event::ShareLeaderFailure, 1);
         if self.random.below(3) == 0 {

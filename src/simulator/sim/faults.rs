@@ -19,6 +19,7 @@ use crate::log::files::memory::Call;
 use crate::metadata::topics::PartitionRegistration;
 use crate::node::embedded::Node;
 use crate::transport::memory::Link;
+use crate::types::NodeId;
 
 impl World {
     /// One step.
@@ -50,6 +51,15 @@ impl World {
             Step::LosePowerInCompaction => self.lose_power_in_compaction().await,
             Step::LosePowerAfterCleanStart => self.lose_power_after_clean_start().await,
             Step::UpsetStore => self.upset_store(),
+            Step::LoseObject => self.lose_object().await,
+            Step::BackUp => self.back_up(),
+            Step::BackUpSlowly => self.back_up_slowly().await,
+            Step::CopyDisks => self.copy_disks().await,
+            Step::RunOldCluster => self.run_old_cluster().await,
+            Step::StartFromOldDisks => self.start_from_old_disks().await,
+            Step::TurnHealerOn => self.turn_healer_on(),
+            Step::AddBroker => self.add_broker().await,
+            Step::LoseBroker => self.lose_broker().await,
         }
         self.pause(300).await;
     }
@@ -65,6 +75,11 @@ impl World {
         let fits = |node: &usize| self.homes[*node].node.is_some() == runs;
         let fitting: Vec<usize> = (0..self.homes.len()).filter(fits).collect();
         (!fitting.is_empty()).then(|| *self.random.one(&fitting))
+    }
+
+    /// The node with this id.
+    pub(super) fn node_with(&self, id: Option<NodeId>) -> Option<usize> {
+        self.homes.iter().position(|home| Some(home.id) == id)
     }
 
     fn revive(&mut self) {
@@ -215,8 +230,8 @@ impl World {
         }
     }
 
-    /// Whether each partition has all its replicas in sync, in the eyes of every node, all nodes vote and no disk is
-    /// dead. Then every replica has all acknowledged records.
+    /// Whether each partition has all its replicas in sync, in the eyes of every node, all controllers vote and no
+    /// disk is dead. Then every replica has all acknowledged records.
     pub(super) fn is_whole(&self) -> bool {
         let nodes: Vec<&Node> = self.homes.iter().filter_map(|home| home.node.as_ref()).collect();
         let committed = nodes.iter().map(|node| node.quorum().high_watermark()).max();
@@ -237,11 +252,12 @@ impl World {
             partition.leader().is_some()
                 && !partition.is_reassigning()
                 && partition.isr.len() == partition.replicas.len()
+                && partition.replicas.iter().all(|id| self.node_with(Some(*id)).is_some())
         };
         let mut partitions = image.topics.iter().flat_map(|topic| topic.partitions.iter());
         let voters = node.quorum().voters();
         let votes = |home: &Home| voters.get(home.id).is_some() && home.role() != Some("observer");
-        self.homes.iter().all(|home| is_alive(home) && votes(home))
+        self.homes.iter().all(|home| is_alive(home) && (votes(home) || !home.is_controller()))
             && partitions.all(|(_, partition)| is_in_sync(partition))
             && node.replicas().all().iter().all(|replica| replica.proposal().is_none())
     }
@@ -251,8 +267,9 @@ impl World {
         let node = self.random.below(self.homes.len());
         let (id, here) = (self.homes[node].id, self.homes[node].ip);
         let mut others: Vec<_> =
-            (1..=3).filter(|other| *other != id).map(|id| self.site.ip_of(id)).collect();
+            self.homes.iter().map(|home| home.ip).filter(|other| *other != here).collect();
         if self.random.below(2) == 0 {
+            self.random.shuffle(&mut others);
             others.truncate(1);
         }
         if self.random.below(3) == 0 {
@@ -273,7 +290,8 @@ impl World {
     }
 
     fn slow_down(&mut self) {
-        let hosts = [1, 2, 3, CLIENTS].map(|id| self.site.ip_of(id));
+        let nodes = self.homes.iter().map(|home| home.ip);
+        let hosts: Vec<_> = nodes.chain([self.site.ip_of(CLIENTS)]).collect();
         let (from, to) = (*self.random.one(&hosts), *self.random.one(&hosts));
         let delay_max_ms = [20, 200, 1_500][self.random.below(3)];
         self.diary.note(format!("{from} to {to} takes up to {delay_max_ms} ms"));

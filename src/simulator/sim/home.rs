@@ -4,6 +4,7 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use actix_rt::Arbiter;
 
@@ -34,8 +35,12 @@ pub(super) const DISKS: [&str; 2] = ["/data", "/more"];
 pub(super) const METADATA: &str = "/meta";
 /// The bytes at the beginning of a batch that its checksum does not cover.
 const UNCHECKED_BYTES: usize = 21;
-/// The number of nodes. Each is a broker and a controller.
+/// The number of nodes that are brokers and controllers. A cluster with racks has further brokers.
 pub(super) const NODES: i32 = 3;
+/// The racks of such a cluster.
+pub(super) const RACKS: [&str; 2] = ["even", "odd"];
+/// `healer.broker.gone.ms`.
+pub(super) const HEALER_GONE: Duration = Duration::from_secs(5);
 
 /// The voters of the metadata quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,7 +56,7 @@ pub(super) enum Voters {
 /// The things that the nodes of a cluster have in common.
 #[derive(Clone, Debug)]
 pub(super) struct Site {
-    cluster_id: String,
+    pub(super) cluster_id: String,
     /// The third byte of its addresses.
     pub(super) subnet: u8,
     pub(super) voters: Voters,
@@ -117,6 +122,11 @@ impl Site {
     }
 }
 
+/// The rack of a broker, in a cluster with racks.
+pub(super) const fn rack_of(id: NodeId) -> &'static str {
+    RACKS[id.unsigned_abs() as usize % RACKS.len()]
+}
+
 fn ip_in(subnet: u8, id: NodeId) -> IpAddr {
     Ipv4Addr::new(10, 0, subnet, id.unsigned_abs() as u8).into()
 }
@@ -158,7 +168,7 @@ impl Home {
             is_audit_due: false,
             node: None,
         };
-        home.format(site.initial_voters.clone());
+        home.format(site.initial_voters.clone().filter(|_| home.is_controller()));
         home
     }
 
@@ -222,6 +232,12 @@ impl Home {
         self.format(None);
     }
 
+    /// Kills the process, and puts a copy of the disks in their place.
+    pub(super) fn put_back(&mut self, network: &Network, copy: &MemoryFiles) {
+        self.end(copy.after_kill());
+        network.kill(self.ip);
+    }
+
     /// Gives the files to the next process, and has the present one fail at everything.
     fn end(&mut self, left: MemoryFiles) {
         self.files.crash_at(self.files.changes());
@@ -252,6 +268,19 @@ impl Home {
     /// Whether it has the only replica of a topic.
     pub(super) fn is_sole_keeper(&self) -> bool {
         self.site.sole_keeper == Some(self.id)
+    }
+
+    /// Whether it is a controller too.
+    pub(super) const fn is_controller(&self) -> bool {
+        self.id <= NODES
+    }
+
+    /// Whether its process runs, and is an active broker by its own metadata.
+    pub(super) fn serves(&self) -> bool {
+        self.node.as_ref().is_some_and(|node| {
+            let broker = node.image().cluster.broker(self.id).cloned();
+            broker.is_some_and(|one| one.is_active() && one.incarnation_id == node.incarnation_id())
+        })
     }
 
     /// Its role in the metadata quorum, while it runs.
@@ -326,7 +355,10 @@ impl Home {
 
 fn config(id: NodeId, site: &Site) -> Config {
     let ip = site.ip_of(id);
-    let listeners = format!("PLAINTEXT://{ip}:9092,CONTROLLER://{ip}:9093");
+    let (roles, listeners) = match id <= NODES {
+        true => ("broker,controller", format!("PLAINTEXT://{ip}:9092,CONTROLLER://{ip}:9093")),
+        false => ("broker", format!("PLAINTEXT://{ip}:9092")),
+    };
     let is_dynamic = site.voters != Voters::Fixed;
     let controller = |id| match is_dynamic {
         true => format!("{}:9093", site.ip_of(id)),
@@ -338,22 +370,34 @@ fn config(id: NodeId, site: &Site) -> Config {
         false => "controller.quorum.voters",
     };
     let flush = if site.is_durable { "1" } else { "9223372036854775807" };
+    let joins = if is_dynamic && id <= NODES { "true" } else { "false" };
+    let gone_ms = HEALER_GONE.as_millis().to_string();
+    let with_racks = [
+        ("broker.rack", rack_of(id)),
+        ("healer.broker.gone.ms", &gone_ms),
+        ("healer.exclude.topics", PLUMS),
+        ("healer.interval.ms", "1000"),
+        // Each empty record of the metadata log is work for every node.
+        ("metadata.max.idle.interval.ms", "2000"),
+    ];
     let (id, disks) = (id.to_string(), site.disks().join(","));
     let (lock_ms, limit) = (worker::LOCK_MS.to_string(), deliveries::LIMIT.to_string());
     let settings = [
-        ("process.roles", "broker,controller"),
+        ("process.roles", roles),
         ("node.id", id.as_str()),
         ("listeners", &listeners),
         ("controller.listener.names", "CONTROLLER"),
         (quorum, &controllers),
-        ("controller.quorum.auto.join.enable", if is_dynamic { "true" } else { "false" }),
+        ("controller.quorum.auto.join.enable", joins),
         ("log.dirs", &disks),
         ("metadata.log.dir", METADATA),
         ("log.flush.interval.messages", flush),
         ("group.share.record.lock.duration.ms", &lock_ms),
         ("group.share.delivery.count.limit", &limit),
     ];
-    let settings = settings.into_iter().chain(SETTINGS.iter().copied());
+    let settings =
+        settings.into_iter().chain(with_racks.into_iter().filter(|_| site.features.racks));
+    let settings = settings.chain(SETTINGS.iter().copied());
     let settings =
         settings.chain(tiering::SETTINGS.iter().copied().filter(|_| site.features.tiering));
     Config::from_map(settings).expect("the settings of a simulated node are sound")

@@ -2,6 +2,7 @@
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use super::clients::OUTPUT;
 use super::diary::Diary;
@@ -14,6 +15,8 @@ struct Records {
     offsets: BTreeMap<String, Offset>,
     /// Somebody has asked to delete the records below this offset.
     deleted: Offset,
+    /// The records in an object that the store has lost.
+    excused: Range<Offset>,
 }
 
 /// See the module.
@@ -74,7 +77,7 @@ impl Known {
         let lost = records
             .by_offset
             .range(records.deleted..)
-            .find(|(offset, _)| !found.contains_key(offset));
+            .find(|(offset, _)| !found.contains_key(offset) && !records.excused.contains(offset));
         if let Some((offset, value)) = lost {
             self.diary.find(format!("{place}@{offset}: {value} is lost"));
         }
@@ -101,6 +104,36 @@ impl Known {
     /// The first offset of a partition that nobody has asked to delete.
     pub(super) fn deleted(&self, place: &TopicPartition) -> Offset {
         self.partitions.get(place).map_or(0, |records| records.deleted)
+    }
+
+    /// The offsets of the known records of a partition that nobody has asked to delete.
+    pub(super) fn kept(&self, place: &TopicPartition) -> impl Iterator<Item = Offset> {
+        let records = self.partitions.get(place).into_iter();
+        records.flat_map(|all| all.by_offset.range(all.deleted..)).map(|(offset, _)| *offset)
+    }
+
+    /// The store is about to lose the object with these records.
+    pub(super) fn excuse(&mut self, place: &TopicPartition, offsets: Range<Offset>) {
+        self.partitions.entry(place.clone()).or_default().excused = offsets;
+    }
+
+    /// Whether a record was in that object.
+    pub(super) fn is_excused(&self, place: &TopicPartition, offset: Offset) -> bool {
+        self.partitions.get(place).is_some_and(|records| records.excused.contains(&offset))
+    }
+
+    /// The first offset in that object, if there is one.
+    pub(super) fn first_excused(&self, place: &TopicPartition) -> Option<Offset> {
+        self.partitions.get(place)?.excused.clone().next()
+    }
+
+    /// The first offset from `offset` on that must be readable.
+    pub(super) fn next_readable(&self, place: &TopicPartition, offset: Offset) -> Offset {
+        let Some(Records { deleted, excused, .. }) = self.partitions.get(place) else {
+            return offset;
+        };
+        let offset = offset.max(*deleted);
+        if excused.contains(&offset) { excused.end } else { offset }
     }
 
     /// The offset behind the last record that is known of a partition.

@@ -47,8 +47,12 @@ impl Metadata {
 
     /// The leader of a partition in the newest metadata that any node has had.
     pub(super) fn leader(&self, place: &TopicPartition) -> Option<NodeId> {
-        let (_, image) = self.images.last_key_value()?;
-        image.topics.partition(&place.topic, place.partition)?.leader()
+        self.newest()?.topics.partition(&place.topic, place.partition)?.leader()
+    }
+
+    /// That metadata.
+    pub(super) fn newest(&self) -> Option<&Image> {
+        self.images.last_key_value().map(|(_, image)| &**image)
     }
 
     /// Looks at all nodes.

@@ -5,14 +5,15 @@
 //!
 //! 1. [`run`] makes a thread in which time, randomness and blocking work follow from the seed. So does the kind of the
 //!    cluster: whether its voters are fixed, its batches synced, and eligible leader replicas known. And so does the
-//!    `course`: the steps, and whether there are a share group, two log directories, a compacted topic, and tiered
-//!    storage.
+//!    `course`: the steps, and whether there are a share group, two log directories, a compacted topic, tiered
+//!    storage, and the tasks of an `operator`.
 //! 2. [`world`] starts three nodes and the clients, and takes the steps: `faults` breaks things and brings them back,
 //!    and `aimed`, `directories` and `compaction` wait for the moments at which that hurts most.
 //! 3. After each step `replicas` and `metadata` look into the nodes, and `tiering` into the store. `known`, `ledger`
 //!    and `deliveries` have what clients were told.
 //! 4. `healing` ends all faults. The cluster must serve every client again within bounded time.
 //! 5. `verdict` reads everything back and compares it with what is known. `counts` says what has really happened.
+//! 6. The operator takes a last backup, and restores one into a new cluster.
 //!
 //! # What must stay true in a cluster
 //!
@@ -28,6 +29,11 @@
 //!   one. Once an acceptance is confirmed, only a leader that does not know of its successor delivers the record again.
 //! * A record of a tiered topic leaves a disk only if a whole copy in the store has it, and leaves the log only by
 //!   request. After all faults every closed segment is copied.
+//! * Every record that nobody has ordered away can be read at the end, also after old copies of the disks have run
+//!   against the store. If the store loses an object, only the records in it are excused, and retention goes on.
+//! * A backup that reports success has every record that it claims, and a restore brings them back.
+//! * No move of the healer raises the largest number of a partition's replicas in one rack.
+//! * A setting whose change was acknowledged keeps its value.
 //! * No process gives itself up while its disks work.
 //!
 //! [`run_mirrors`] is a second kind of run, with two such clusters: see `regions`.
@@ -80,6 +86,9 @@ mod ledger;
 // Invariants of the metadata.
 mod metadata;
 
+// Backups, old disks, the healer, and lost objects.
+mod operator;
+
 // Runs with two clusters that mirror a topic.
 mod regions;
 
@@ -102,4 +111,4 @@ mod world;
 mod tests;
 
 pub use counts::Counts;
-pub use run::{Finding, Plan, run, run_mirrors};
+pub use run::{Finding, Plan, find_planted, run, run_mirrors};

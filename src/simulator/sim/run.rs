@@ -56,6 +56,14 @@ pub fn run_mirrors(plan: Plan) -> Result<Counts, Finding> {
     })
 }
 
+/// Tries `seeds` one after the other with the mistake of `plan`, in the kind of run that it needs. Returns the first
+/// finding.
+pub fn find_planted(plan: Plan, mut seeds: impl Iterator<Item = u64>) -> Option<Finding> {
+    let needs_mirrors = plan.planted.is_some_and(|name| name.starts_with("mirror-"));
+    let run = if needs_mirrors { run_mirrors } else { run };
+    seeds.find_map(|seed| run(Plan { seed, ..plan }).err())
+}
+
 /// A run of one cluster with a given course.
 pub(super) fn follow(plan: Plan, course: Course) -> Result<Counts, Finding> {
     let Course { features, steps } = course;

@@ -9,15 +9,15 @@ use super::diary::Diary;
 use super::known::Known;
 use super::ledger::{Entry, Ledger};
 use super::run::follow;
-use super::{Finding, Plan, run, run_mirrors};
+use super::{Finding, Plan, find_planted, run, run_mirrors};
 use crate::faults::PLANTED;
 use crate::types::{Offset, TopicPartition};
 
-fn number(variable: &str) -> Option<u64> {
+pub(super) fn number(variable: &str) -> Option<u64> {
     std::env::var(variable).ok()?.parse().ok()
 }
 
-fn text(finding: &Finding) -> String {
+pub(super) fn text(finding: &Finding) -> String {
     let last = finding.steps.len().saturating_sub(40);
     format!(
         "SEED={}\n{}\n\nthe last steps:\n{}",
@@ -42,6 +42,24 @@ fn known_records_must_be_there_in_order() {
     assert!(is_wrong(&[(0, "producer-1/0")]), "an acknowledged record is missing");
     assert!(is_wrong(&[(0, "producer-1/2"), (1, "producer-1/1")]), "a later record comes first");
     assert!(is_wrong(&[(0, "a stray one"), (1, "producer-1/1")]), "nobody has sent it");
+}
+
+#[test]
+fn only_deleted_records_and_those_of_a_lost_object_may_be_missing() {
+    let place = TopicPartition::new("pears", 0);
+    let is_wrong = |offsets: &[Offset]| {
+        let diary = Diary::new(false);
+        let mut known = Known::new(diary.clone());
+        (0..5).for_each(|at| known.learn(&place, at, &format!("producer-2/{at}"), "acknowledged"));
+        known.delete(&place, 1);
+        known.excuse(&place, 2..4);
+        assert_eq!([0, 1, 2, 3, 4].map(|at| known.next_readable(&place, at)), [1, 1, 4, 4, 4]);
+        let found = offsets.iter().map(|at| (*at, format!("producer-2/{at}")));
+        known.compare(&place, &found.collect());
+        diary.has_findings()
+    };
+    assert!(!is_wrong(&[1, 4]));
+    assert!(is_wrong(&[1]) && is_wrong(&[4]));
 }
 
 #[test]
@@ -198,9 +216,8 @@ fn mirrors_survive_their_faults() {
 #[ignore = "takes minutes: each mistake needs up to a thousand runs"]
 fn planted_mistakes_are_found() {
     for planted in PLANTED {
-        let plan = |seed| Plan { seed, steps: 60, is_loud: false, planted: Some(planted) };
-        let run = if planted.starts_with("mirror-") { run_mirrors } else { run };
-        let found = (0..1_000).find_map(|seed| run(plan(seed)).err());
+        let plan = Plan { seed: 0, steps: 60, is_loud: false, planted: Some(planted) };
+        let found = find_planted(plan, 0..1_000);
         let found = found.unwrap_or_else(|| panic!("{planted} is not found"));
         println!("{planted}: seed {}: {}", found.seed, found.findings[0]);
     }

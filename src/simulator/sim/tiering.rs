@@ -2,21 +2,22 @@
 //!
 //! The objects are read as they lie there, without the remote log metadata: a node must not be believed about them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::clients::topics;
 use super::counts::Event;
 use super::diary::Diary;
-use super::home::{BEGINNING, Home};
+use super::home::{BEGINNING, Home, Site};
 use super::known::Known;
 use super::replicas::{Committed, Replicas};
 use super::world::World;
 use crate::clock::Clock;
-use crate::log::reference::Reference;
+use crate::log::reference::{ObjectId, Reference};
 use crate::log::view::PartitionView;
 use crate::object_store::{Faults, Memory};
-use crate::types::{Offset, TopicIdPartition, Uuid};
+use crate::types::{Offset, TopicIdPartition, TopicPartition, Uuid};
 use crate::wire::records::split;
 
 /// How long the leaders may take to copy their closed segments after all faults.
@@ -54,6 +55,7 @@ pub(super) const SETTINGS: &[(&str, &str)] = &[
 pub(super) struct Bucket {
     diary: Diary,
     pub(super) store: Memory,
+    cluster_id: String,
     /// The local start of each replica in a node's life, when it was last looked at.
     checked: BTreeMap<(Uuid, TopicIdPartition), Offset>,
     /// How far the references of each replica in a node's life were followed.
@@ -62,16 +64,35 @@ pub(super) struct Bucket {
 
 impl Bucket {
     /// An empty store.
-    pub(super) fn new(diary: Diary) -> Self {
+    pub(super) fn new(diary: Diary, site: &Site) -> Self {
         let store = Memory::new(Clock::simulated(BEGINNING, 0));
-        Self { diary, store, checked: BTreeMap::new(), followed: BTreeMap::new() }
+        let cluster_id = site.cluster_id.clone();
+        Self { diary, store, cluster_id, checked: BTreeMap::new(), followed: BTreeMap::new() }
+    }
+
+    /// Has the next look begin with the first records again.
+    pub(super) fn forget(&mut self) {
+        self.checked.clear();
+        self.followed.clear();
+    }
+
+    /// The key of a shared object.
+    pub(super) fn key_of(&self, object: ObjectId) -> String {
+        format!("diskless/{}/{}", self.cluster_id, object.path())
+    }
+
+    /// Whether the store has the batch of a reference.
+    fn has(&self, reference: &Reference) -> bool {
+        self.store.object(&self.key_of(reference.object)).is_some_and(|object| {
+            let bytes = object.get(reference.position as usize..).unwrap_or_default();
+            split(bytes).flatten().next().is_some_and(|batch| batch.header().crc == reference.crc)
+        })
     }
 
     /// Looks at the records that have left the disks since the last time; with `all`, at all of them again.
     pub(super) fn check(&mut self, homes: &[Home], replicas: &Replicas, known: &Known, all: bool) {
         if all {
-            self.checked.clear();
-            self.followed.clear();
+            self.forget();
         }
         self.check_references(homes, known, all);
         for (home, node) in homes.iter().filter_map(|home| Some((home, home.node.as_ref()?))) {
@@ -93,7 +114,8 @@ impl Bucket {
                 self.diary.count(Event::LocalDeletion, usize::from(before.is_some()));
                 let copied = self.batches(&view, replica.id, from);
                 let gone = replicas.committed(&replica.id, from..local_start);
-                if let Some((offset, _)) = gone.into_iter().find(|batch| !copied.contains(batch)) {
+                let mut lost = gone.into_iter().filter(|batch| !copied.contains(batch));
+                if let Some((offset, _)) = lost.find(|(at, _)| !known.is_excused(name, *at)) {
                     let id = home.id;
                     self.diary.find(format!(
                         "{name}@{offset} is neither on node {id} nor in a whole copy"
@@ -103,11 +125,8 @@ impl Bucket {
         }
     }
 
-    /// Each new committed reference must lead to an object, unless its records are deleted or in a whole copy.
+    /// Each new committed reference must lead to its batch, unless the records are deleted, excused or in a whole copy.
     fn check_references(&mut self, homes: &[Home], known: &Known, is_end: bool) {
-        let keys = self.store.keys();
-        let paths = keys.iter().filter_map(|key| key.strip_prefix("diskless/")?.split_once('/'));
-        let paths: BTreeSet<&str> = paths.map(|(_cluster, path)| path).collect();
         for node in homes.iter().filter_map(|home| home.node.as_ref()) {
             for replica in node.replicas().all().iter().filter(|replica| replica.is_diskless()) {
                 let Some(view) = replica.open_view() else { continue };
@@ -122,11 +141,11 @@ impl Bucket {
                     self.followed.insert(life, batch.header().next_offset());
                     let Ok(Some(reference)) = Reference::of(&batch) else { continue };
                     self.diary.count(Event::Reference, usize::from(is_end));
-                    let path = reference.object.path();
                     let is_copied = || {
                         self.batches(&view, replica.id, offset).iter().any(|(at, _)| *at == offset)
                     };
-                    if !paths.contains(path.as_str()) && !is_copied() {
+                    if !self.has(&reference) && !known.is_excused(name, offset) && !is_copied() {
+                        let path = reference.object.path();
                         self.diary
                             .find(format!("{name}@{offset} refers to {path}, which is missing"));
                         return;
@@ -162,13 +181,16 @@ impl Bucket {
 }
 
 impl World {
-    /// The store is slow, busy, forgetful or away, for one node or for all, until the next mend.
+    /// The store is slow, busy or away, loses its answers, or answers and keeps nothing: for one node or for all, until
+    /// the next mend.
     pub(super) fn upset_store(&mut self) {
         let kinds = [
             Faults { delay_max: Duration::from_millis(2_500), ..Faults::default() },
             Faults { busy_percent: 60, ..Faults::default() },
             Faults { lost_percent: 60, ..Faults::default() },
             Faults { is_away: true, ..Faults::default() },
+            Faults { forgetful_percent: 30, ..Faults::default() },
+            Faults { forgetful_percent: 100, ..Faults::default() },
         ];
         let (faults, only) = (*self.random.one(&kinds), self.random.below(2 * self.homes.len()));
         let homes =
@@ -178,16 +200,23 @@ impl World {
             home.set_store_faults(faults);
         }
         self.diary.count(Event::StoreFault, 1);
+        self.diary.count(Event::ForgetfulStore, usize::from(faults.forgetful_percent > 0));
+    }
+
+    /// The log of the replica that leads a partition.
+    pub(super) fn leader_view(&self, place: &TopicPartition) -> Option<Arc<PartitionView>> {
+        let nodes = self.homes.iter().filter_map(|home| home.node.as_ref());
+        let mut replicas = nodes.filter_map(|node| node.replicas().find(place));
+        replicas.find(|replica| replica.leads())?.open_view()
     }
 
     /// Waits until the leaders have copied the segments that are closed now.
     pub(super) async fn wait_for_copies(&mut self) {
         for place in topics::partitions(&self.site) {
-            let view = |world: &Self| {
-                let nodes = world.homes.iter().filter_map(|home| home.node.as_ref());
-                let mut replicas = nodes.filter_map(|node| node.replicas().find(&place));
-                replicas.find(|replica| replica.leads() && replica.is_tiered())?.open_view()
-            };
+            if !topics::is_tiered(&self.site, &place.topic) || self.cannot_copy(&place) {
+                continue;
+            }
+            let view = |world: &Self| world.leader_view(&place);
             let Some(closed) =
                 view(self).and_then(|view| Some(view.segments().last()?.base_offset()))
             else {

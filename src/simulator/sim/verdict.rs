@@ -1,9 +1,11 @@
-//! Reads everything back at the end of a run, and compares it with what clients were told.
+//! Reads everything back at the end of a run, and compares it with what clients were told. Every record that nobody has
+//! ordered away must be there, except those in an object that the store has lost.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::clients::{Client, INPUT, LEDGER, OUTPUT, records, topics};
+use super::counts::Event;
 use super::world::{END_MAX, World};
 use crate::types::{Offset, TopicPartition};
 
@@ -19,6 +21,7 @@ impl World {
         let mut lasting = BTreeMap::new();
         for place in topics::partitions(&self.site) {
             let Some(found) = self.read(&mut client, &place).await else { return };
+            self.diary.count(Event::KeptRecord, found.len());
             lasting.insert(place.clone(), self.compare(&place, &found));
             match &*place.topic {
                 INPUT => input.extend(found.into_values()),
@@ -41,6 +44,9 @@ impl World {
             let (image, kept) = (node.image(), self.shared.kept.borrow());
             for name in kept.iter().filter(|name| image.topics.by_name(name).is_none()) {
                 self.diary.find(format!("node {} has lost the topic {name}", home.id));
+            }
+            if let Some(wrong) = self.shared.changes.borrow().find_wrong(&image) {
+                self.diary.find(format!("on node {}, {wrong}", home.id));
             }
         }
         let known = self.shared.known.borrow().len();
@@ -91,14 +97,28 @@ impl World {
         client: &mut Client,
         place: &TopicPartition,
     ) -> Option<BTreeMap<Offset, String>> {
-        let known_end = match &*place.topic {
+        self.read_up_to(client, place, self.known_end(place)).await
+    }
+
+    /// The offset behind the last record of a partition that clients know of.
+    pub(super) fn known_end(&self, place: &TopicPartition) -> Offset {
+        match &*place.topic {
             LEDGER => self.shared.ledger.borrow().end(),
             _ => self.shared.known.borrow().end(place),
-        };
-        let mut position = self.shared.known.borrow().deleted(place);
-        let (mut found, mut failures) = (BTreeMap::new(), 0);
+        }
+    }
+
+    /// As [`Self::read`], and waits for the records before `known_end`.
+    pub(super) async fn read_up_to(
+        &self,
+        client: &mut Client,
+        place: &TopicPartition,
+        known_end: Offset,
+    ) -> Option<BTreeMap<Offset, String>> {
+        let (mut position, mut found, mut failures) = (0, BTreeMap::new(), 0);
         let mut is_at_end = false;
         while failures < ATTEMPTS {
+            position = self.shared.known.borrow().next_readable(place, position);
             let Ok(partition) = client.fetch(place, position, true).await else {
                 failures += 1;
                 tokio::time::sleep(PAUSE).await;

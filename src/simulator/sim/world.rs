@@ -11,6 +11,7 @@ use super::course::{Features, Steps};
 use super::diary::Diary;
 use super::home::{Home, NODES, Site};
 use super::metadata::Metadata;
+use super::operator::Operator;
 use super::replicas::Replicas;
 use super::tiering::Bucket;
 use crate::random::Random;
@@ -38,6 +39,7 @@ pub(super) struct World {
     pub(super) replicas: Replicas,
     pub(super) bucket: Bucket,
     pub(super) metadata: Metadata,
+    pub(super) operator: Operator,
 }
 
 impl World {
@@ -51,10 +53,10 @@ impl World {
 
     /// The same in a network that may have other clusters.
     pub(super) fn at(site: Site, network: Network, mut random: Random, diary: Diary) -> Self {
-        let bucket = Bucket::new(diary.clone());
+        let bucket = Bucket::new(diary.clone(), &site);
         let mut home =
             |id| Home::new(id, &site, random.below(20_000) as i64 - 10_000, &bucket.store);
-        let homes = (1..=NODES).map(&mut home).collect();
+        let homes = (1..=NODES + i32::from(site.features.racks)).map(&mut home).collect();
         diary.note(&site);
         Self {
             shared: Shared::new(&diary, &network, &site),
@@ -62,6 +64,7 @@ impl World {
             replicas: Replicas::new(diary.clone()),
             bucket,
             metadata: Metadata::new(diary.clone()),
+            operator: Operator::new(&diary),
             diary,
             random,
             network,
@@ -107,7 +110,21 @@ impl World {
             self.judge().await;
             self.shared.is_drained.set(true);
             self.join(clients.workers).await;
+            self.end_operations().await;
         }
+    }
+
+    /// The operator's work after the verdict.
+    async fn end_operations(mut self) {
+        let Features { backups, tiering, .. } = self.site.features;
+        if backups && !self.diary.has_findings() {
+            self.back_up_everything().await;
+        }
+        if tiering && !self.diary.has_findings() {
+            self.count_lost_records();
+            self.expire_everything().await;
+        }
+        self.restore_elsewhere().await;
     }
 
     /// Starts a node's process.
@@ -159,6 +176,9 @@ impl World {
         }
         if self.site.features.compaction {
             self.audit();
+        }
+        if self.site.features.racks {
+            self.check_racks();
         }
     }
 

@@ -1,7 +1,7 @@
 //! An administrator, who creates and deletes topics, moves replicas, elects preferred leaders, and removes voters of
 //! the metadata quorum.
 
-use super::{Client, Shared};
+use super::{Client, PEARS, Shared};
 use crate::client::{ClientError, requests};
 use crate::error::ErrorCode;
 use crate::sim::counts::Event;
@@ -97,7 +97,7 @@ async fn move_pears(client: &mut Client) -> Result<(), ClientError> {
     let text = format!("pears move to {replicas:?}");
     let partition = ReassignablePartition { replicas, ..Default::default() };
     let topic = ReassignableTopic {
-        name: "pears".to_owned(),
+        name: PEARS.to_owned(),
         partitions: vec![partition],
         ..Default::default()
     };
@@ -113,9 +113,11 @@ async fn move_pears(client: &mut Client) -> Result<(), ClientError> {
 
 /// Deletes some of the older half of the records, so that copies expire.
 async fn delete_pears(client: &mut Client) -> Result<(), ClientError> {
-    let place = TopicPartition::new("pears", 0);
+    let place = TopicPartition::new(PEARS, 0);
     let half = client.shared.known.borrow().end(&place) / 2;
     let offset = client.random.below(half as usize + 1) as Offset;
+    // A lost object stays in the way until the end of the run.
+    let offset = offset.min(client.shared.known.borrow().first_excused(&place).unwrap_or(offset));
     client.shared.known.borrow_mut().delete(&place, offset);
     client.shared.diary.note(format!("pears are deleted up to {offset}"));
     let partitions = vec![DeleteRecordsPartition { offset, ..Default::default() }];

@@ -32,6 +32,9 @@ pub(super) mod topics;
 // The requests of transactions.
 mod transactions;
 
+// Changes settings.
+mod tuner;
+
 // A member of the share group.
 pub(super) mod worker;
 
@@ -64,7 +67,7 @@ use crate::wire::message::Request;
 use crate::wire::messages::fetch::PartitionData;
 use crate::wire::messages::offset_fetch::OffsetFetchResponseGroup;
 
-pub(super) use topics::{INPUT, LEDGER, OUTPUT, PLUMS};
+pub(super) use topics::{INPUT, LEDGER, OUTPUT, PEARS, PLUMS};
 
 /// How long a client waits for a response, and retries, in milliseconds.
 const PATIENCE_MS: u64 = 3_000;
@@ -83,7 +86,8 @@ pub(super) struct Shared {
     pub(super) ledger: Rc<RefCell<Ledger>>,
     pub(super) deliveries: Rc<RefCell<Deliveries>>,
     host: Host,
-    site: Rc<Site>,
+    pub(super) site: Rc<Site>,
+    pub(super) changes: Rc<RefCell<tuner::Changes>>,
     /// The topics whose creation was acknowledged, and that nobody deletes.
     pub(super) kept: Rc<RefCell<Vec<String>>>,
     /// Set when the clients are to end.
@@ -105,6 +109,7 @@ impl Shared {
             deliveries: Rc::new(RefCell::new(Deliveries::new(diary.clone()))),
             host: network.host(site.ip_of(CLIENTS)),
             site: Rc::new(site.clone()),
+            changes: Rc::default(),
             kept: Rc::default(),
             is_over: Rc::default(),
             is_fed: Rc::default(),
@@ -120,6 +125,11 @@ impl Shared {
             route: Route { transport: Transport::Memory(self.host.clone()), ..Route::default() },
             ..Settings::default()
         }
+    }
+
+    /// The cluster as a command sees it, which repeats its requests for `retries_max`.
+    pub(super) fn tool(&self, retries_max: Duration) -> Cluster {
+        Cluster::new(&self.site.bootstrap(), self.settings(PATIENCE_MS), retries_max)
     }
 
     /// A connection of its own to one node, which waits so many milliseconds for a response.
@@ -154,6 +164,14 @@ impl Client {
         }
     }
 
+    /// A client for one task, which is not hasty. Nobody waits for its successes.
+    pub(super) fn aside(name: &'static str, shared: &Shared) -> Self {
+        let cluster = shared.tool(Duration::from_millis(PATIENCE_MS));
+        let client = Self { cluster, ..Self::new(name, 0, shared) };
+        shared.progress.borrow_mut().remove(name);
+        client
+    }
+
     fn is_over(&self) -> bool {
         self.shared.is_over.get()
     }
@@ -172,9 +190,9 @@ impl Client {
     /// The pause of a client that every run has. It is twice as long beside the clients of a feature, so that all runs
     /// have about the same traffic, and cost about the same.
     async fn rest(&mut self, most: usize) {
-        let Features { share_group, directories, compaction, tiering, .. } =
+        let Features { share_group, directories, compaction, tiering, racks, .. } =
             self.shared.site.features;
-        let has_feature = share_group || directories || compaction || tiering;
+        let has_feature = share_group || directories || compaction || tiering || racks;
         self.pause(if has_feature { 2 * most } else { most }).await;
     }
 
@@ -271,20 +289,24 @@ pub(super) fn start(random: &mut Random, shared: &Shared) -> Running {
     let first_of = |topic| TopicPartition::new(topic, 0);
     let features = shared.site.features;
     let apples = vec![first_of("apples"), TopicPartition::new("apples", 1)];
-    let mut fruit = vec![first_of("apples"), first_of("pears")];
+    let mut fruit = vec![first_of("apples"), first_of(PEARS)];
+    fruit.extend(features.racks.then(|| first_of(topics::CHERRIES)));
     fruit.extend(features.directories.then(|| first_of(PLUMS)));
     let mut first = vec![
         actix_rt::spawn(producer::run(client("producer-1"), apples)),
         actix_rt::spawn(producer::run(client("producer-2"), fruit)),
         actix_rt::spawn(producer::run(client("feeder"), vec![first_of(INPUT)])),
         actix_rt::spawn(reader::run(client("reader-1"), first_of("apples"), false)),
-        actix_rt::spawn(reader::run(client("reader-2"), first_of("pears"), false)),
+        actix_rt::spawn(reader::run(client("reader-2"), first_of(PEARS), false)),
         actix_rt::spawn(reader::run(client("reader-3"), first_of(OUTPUT), true)),
         actix_rt::spawn(committer::run(client("committer"))),
         actix_rt::spawn(administrator::run(client("administrator"))),
     ];
     if features.directories {
         first.push(actix_rt::spawn(mover::run(client("mover"))));
+    }
+    if features.settings {
+        first.push(actix_rt::spawn(tuner::run(client("tuner"))));
     }
     if features.compaction {
         first.push(actix_rt::spawn(bookkeeper::run(client("bookkeeper-1"))));

@@ -13,7 +13,11 @@ pub(super) async fn run(mut client: Client, place: TopicPartition, committed: bo
     while !client.is_over() {
         client.rest(PAUSE_MS).await;
         position = position.max(client.shared.known.borrow().deleted(&place));
-        let Ok(partition) = client.fetch(&place, position, committed).await else { continue };
+        let Ok(partition) = client.fetch(&place, position, committed).await else {
+            // Behind a lost object it must be served again.
+            position = client.shared.known.borrow().next_readable(&place, position);
+            continue;
+        };
         match records::read(&partition, position) {
             Err(error) => client.shared.diary.find(format!("{place}@{position}: {error}")),
             Ok((found, next)) if place.topic == LEDGER => {

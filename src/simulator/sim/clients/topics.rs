@@ -15,6 +15,10 @@ use crate::wire::messages::incremental_alter_configs::{
 pub(in crate::sim) const INPUT: &str = "input";
 /// The copies.
 pub(in crate::sim) const OUTPUT: &str = "output";
+/// The topic that an administrator moves between nodes. It has two replicas.
+pub(in crate::sim) const PEARS: &str = "pears";
+/// The topic with two replicas in each rack, in clusters with racks.
+pub(super) const CHERRIES: &str = "cherries";
 /// The compacted topic.
 pub(in crate::sim) const LEDGER: &str = "ledger";
 /// The topic with a single replica, in clusters with several log directories. Each batch is synced.
@@ -22,16 +26,17 @@ pub(in crate::sim) const PLUMS: &str = "plums";
 
 /// The topics of a cluster, each with its number of partitions and replicas.
 fn topics(site: &Site) -> Vec<(&'static str, i32, i16)> {
-    let mut topics = vec![("apples", 2, 3), ("pears", 1, 2), (INPUT, 1, 3), (OUTPUT, 1, 3)];
+    let mut topics = vec![("apples", 2, 3), (PEARS, 1, 2), (INPUT, 1, 3), (OUTPUT, 1, 3)];
     topics.extend(site.features.compaction.then_some((LEDGER, 1, 3)));
     topics.extend(site.features.directories.then_some((PLUMS, 1, 1)));
+    topics.extend(site.features.racks.then_some((CHERRIES, 3, 4)));
     topics
 }
 
 /// Whether a topic is tiered: the one that moves between nodes, the one with transactions, and the one without other
 /// replicas.
-pub(super) fn is_tiered(site: &Site, topic: &str) -> bool {
-    site.features.tiering && ["pears", OUTPUT, PLUMS].contains(&topic)
+pub(in crate::sim) fn is_tiered(site: &Site, topic: &str) -> bool {
+    site.features.tiering && [PEARS, OUTPUT, PLUMS].contains(&topic)
 }
 
 /// All partitions of these topics.
@@ -99,7 +104,7 @@ fn creation(
     }
     // The transactions read a diskless topic. In half of the runs they write to one, and one moves between nodes.
     if client.shared.site.features.tiering
-        && (topic == INPUT || ["pears", OUTPUT].contains(&topic) && client.random.below(2) == 0)
+        && (topic == INPUT || [PEARS, OUTPUT].contains(&topic) && client.random.below(2) == 0)
     {
         settings.push(("diskless.enable", "true"));
     }
@@ -114,21 +119,37 @@ fn creation(
     request
 }
 
-async fn set(client: &mut Client, kind: ResourceType, name: &str, settings: &[(&str, &str)]) {
-    let config = |(name, value): &(&str, &str)| AlterableConfig {
-        name: (*name).to_owned(),
-        value: Some((*value).to_owned()),
+/// Makes settings. Retries until the cluster agrees.
+pub(in crate::sim) async fn set(
+    client: &mut Client,
+    kind: ResourceType,
+    name: &str,
+    settings: &[(&str, &str)],
+) {
+    let request = alteration(kind, name, settings.iter().map(|(key, value)| (*key, Some(*value))));
+    while !client.cluster.ask(&request).await.is_ok_and(|told| told.responses[0].error_code == 0) {
+        client.pause(200).await;
+    }
+}
+
+/// The request that makes settings, and removes those without a value.
+pub(super) fn alteration<'a>(
+    kind: ResourceType,
+    name: &str,
+    settings: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,
+) -> IncrementalAlterConfigsRequest {
+    let config = |(name, value): (&str, Option<&str>)| AlterableConfig {
+        name: name.to_owned(),
+        // 0 sets a value, and 1 deletes it.
+        config_operation: i8::from(value.is_none()),
+        value: value.map(str::to_owned),
         ..Default::default()
     };
     let resource = AlterConfigsResource {
         resource_type: kind.0,
         resource_name: name.to_owned(),
-        configs: settings.iter().map(config).collect(),
+        configs: settings.into_iter().map(config).collect(),
         ..Default::default()
     };
-    let request =
-        IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
-    while !client.cluster.ask(&request).await.is_ok_and(|told| told.responses[0].error_code == 0) {
-        client.pause(200).await;
-    }
+    IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() }
 }
