@@ -1,6 +1,7 @@
 """Diskless topics as clients see them. Two brokers share an S3 server."""
 
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 from diskless import is_shared
@@ -74,3 +75,28 @@ def test_transactions_and_compaction(nodes: Cluster) -> None:
         return [found for found in topic.read() if found != b"filler"] == [value(1)]
 
     until("the first record is compacted away", is_compacted)
+
+
+def test_a_broker_refuses_another_prefix_and_its_objects_go_when_it_is_gone(tmp_path: Path) -> None:
+    with S3Server() as store:
+        settings = {"diskless.linger.ms": 5, "diskless.sweep.interval.ms": 200}
+        nodes = Cluster(tmp_path, 2, store.properties() | settings)
+        try:
+            nodes.start()
+            topic = nodes.create([2, 1], settings=DISKLESS).produce(0, 3)
+            leaving = nodes.servers[2]
+            leaving.stop()
+            with open(leaving.file, "a") as file:
+                file.write("\nrsm.config.key.prefix=other/\n")
+            leaving.start()
+            assert leaving.process.wait(60) != 0 and "the new place lacks the shared objects" in nodes.log(2)
+
+            topic.move([1])
+            assert nodes.ask("UnregisterBroker", 0, {"broker_id": 2})["error_code"] == 0
+            asked = len(store.requests)
+            until("three rounds have passed", lambda: [method for method, _ in store.requests[asked:]].count("PUT") > 3)
+            assert topic.read() == values(0, 3)
+            topic.delete_records(3)
+            until("the shared objects are deleted", lambda: not shared(store))
+        finally:
+            nodes.end()

@@ -227,6 +227,7 @@ impl Delta {
         let Some(topic) = self.forget_topic(id) else {
             return Err(misfit(format_args!("RemoveTopicRecord for {id}, which is no topic")));
         };
+        self.image.removals.add(id);
         if self.image.configs.remove(ResourceType::TOPIC, &topic.name) {
             self.changes.configs.insert(ConfigResource::new(ResourceType::TOPIC, &*topic.name));
         }

@@ -11,7 +11,10 @@ use super::configs::ConfigsImage;
 use super::features::{METADATA_VERSION, MetadataVersion};
 use super::quotas::ClientQuotasImage;
 use super::topics::TopicsImage;
-use crate::types::{LeaderEpoch, Millis, Offset};
+use crate::types::{LeaderEpoch, Millis, Offset, TopicId};
+
+/// The most removals of topics that an image remembers.
+const REMOVALS_MAX: usize = 100_000;
 
 /// The position in the metadata log that an image reaches.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -96,6 +99,33 @@ pub struct Image {
     pub scram: ScramImage,
     /// Delegation tokens.
     pub delegation_tokens: DelegationTokensImage,
+    /// The proof that topics were deleted.
+    pub removals: Removals,
+}
+
+/// The topics that the replayed records have removed, oldest first. A snapshot has none: that it lacks a topic proves
+/// nothing, since it may be older than the topic. They are history and not state, so they make no images differ.
+#[derive(Clone, Debug, Default)]
+pub struct Removals(imbl::Vector<TopicId>);
+
+impl PartialEq for Removals {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Removals {
+    pub(super) fn add(&mut self, topic: TopicId) {
+        if self.0.len() == REMOVALS_MAX {
+            self.0.pop_front();
+        }
+        self.0.push_back(topic);
+    }
+
+    /// Whether a record has removed the topic.
+    pub fn has(&self, topic: TopicId) -> bool {
+        self.0.iter().rev().any(|one| *one == topic)
+    }
 }
 
 impl Image {

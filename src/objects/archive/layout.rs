@@ -23,6 +23,9 @@ const ID_LETTERS: usize = 22;
 /// The tagged fields of custom metadata, by their names in the settings. The index is the tag.
 pub(super) const FIELDS: [&str; 3] = ["REMOTE_SIZE", "OBJECT_PREFIX", "OBJECT_KEY"];
 
+/// The tag of Vltava's own field: the names of master keys, each on a line.
+const MASTERS: u32 = 100;
+
 /// The arrangement of objects.
 #[derive(Clone, Debug)]
 pub(super) enum Layout {
@@ -94,15 +97,46 @@ impl Layout {
     ) -> Option<Bytes> {
         let values = [varlong(stored_bytes), compact(self.prefix()), compact(&self.name(key))];
         let fields: Vec<_> = (0..).zip(values).filter(|(tag, _)| wanted[*tag as usize]).collect();
-        let mut writer = Writer::new();
-        writer.uvarint(fields.len() as u32);
-        for (tag, value) in &fields {
-            writer.uvarint(*tag);
-            writer.uvarint(value.len() as u32);
-            writer.put(value);
-        }
-        (!fields.is_empty()).then(|| writer.freeze())
+        tagged(&fields)
     }
+}
+
+/// The custom metadata of these fields; none without any.
+fn tagged(fields: &[(u32, Bytes)]) -> Option<Bytes> {
+    let mut writer = Writer::new();
+    writer.uvarint(fields.len() as u32);
+    for (tag, value) in fields {
+        writer.uvarint(*tag);
+        writer.uvarint(value.len() as u32);
+        writer.put(value);
+    }
+    (!fields.is_empty()).then(|| writer.freeze())
+}
+
+fn fields_in(bytes: &Bytes) -> Option<Vec<(u32, Bytes)>> {
+    let (mut reader, mut fields) = (Reader::new(bytes.clone()), Vec::new());
+    for _ in 0..reader.uvarint().ok()? {
+        let (tag, size) = (reader.uvarint().ok()?, reader.uvarint().ok()?);
+        fields.push((tag, reader.bytes(size as usize).ok()?));
+    }
+    Some(fields)
+}
+
+/// The master keys that a copy may need, by its custom metadata.
+pub fn masters_in(custom_metadata: Option<&Bytes>) -> Vec<String> {
+    let fields = custom_metadata.and_then(fields_in).unwrap_or_default();
+    let Some((_, names)) = fields.iter().find(|(tag, _)| *tag == MASTERS) else {
+        return Vec::new();
+    };
+    String::from_utf8_lossy(names).lines().map(str::to_owned).collect()
+}
+
+/// The same custom metadata with these master keys in the place of any others.
+pub fn with_masters(custom_metadata: Option<&Bytes>, masters: &[String]) -> Option<Bytes> {
+    let mut fields = custom_metadata.and_then(fields_in).unwrap_or_default();
+    fields.retain(|(tag, _)| *tag != MASTERS);
+    fields.extend((!masters.is_empty()).then(|| (MASTERS, masters.join("\n").into())));
+    tagged(&fields)
 }
 
 /// A number that is not negative, in zigzag form.
@@ -130,10 +164,8 @@ fn place_in(bytes: &Bytes) -> Option<(Option<String>, Option<String>)> {
         let len = reader.uvarint().ok()?.checked_sub(1)?;
         String::from_utf8(reader.bytes(len as usize).ok()?.to_vec()).ok()
     };
-    let (mut reader, mut place) = (Reader::new(bytes.clone()), (None, None));
-    for _ in 0..reader.uvarint().ok()? {
-        let (tag, size) = (reader.uvarint().ok()?, reader.uvarint().ok()?);
-        let field = reader.bytes(size as usize).ok()?;
+    let mut place = (None, None);
+    for (tag, field) in fields_in(bytes)? {
         match tag {
             1 => place.0 = Some(text(field)?),
             2 => place.1 = Some(text(field)?),

@@ -7,6 +7,7 @@ use serde_json::{Map, Value, json};
 use super::chunks::{Chunks, decode_sizes, encode_sizes};
 use super::sealing::{DataKey, KeyRing, SEAL_BYTES, Wrapped};
 use super::{Error, NewCopy, damaged};
+use crate::encryption::MasterKeys;
 use crate::types::Offset;
 
 /// The largest manifest. That of a segment with a million compressed chunks has some 3 MB.
@@ -27,6 +28,8 @@ pub(super) struct Manifest {
     pub(super) key: Option<DataKey>,
     /// The last offset, if it is stated.
     pub(super) end_offset: Option<Offset>,
+    /// If the key needs a master key: the number of changes of these before it was unwrapped.
+    pub(super) master_changes: Option<u64>,
 }
 
 /// The facts of a copy whose log and indexes are written.
@@ -65,7 +68,7 @@ pub(super) fn encode(copy: &NewCopy, written: &Written) -> Vec<u8> {
         "compression": written.sizes.is_some(),
     });
     if let Some(key) = &written.key {
-        manifest["encryption"] = json!({"dataKey": key.data_key, "aad": key.aad});
+        manifest["encryption"] = encryption(key);
     }
     let key = &copy.key;
     let epochs = copy.leader_epochs.iter().map(|(epoch, start)| (epoch.to_string(), json!(start)));
@@ -86,6 +89,43 @@ pub(super) fn encode(copy: &NewCopy, written: &Written) -> Vec<u8> {
     manifest.to_string().into_bytes()
 }
 
+fn encryption(key: &Wrapped) -> Value {
+    let mut encryption = json!({"dataKey": key.data_key, "aad": key.aad});
+    if let Some((name, share)) = &key.master {
+        encryption["masterKey"] = json!({"name": name, "share": share});
+    }
+    encryption
+}
+
+/// The key of a manifest, if it has one, with the pairs that may open it.
+fn key_in<'a>(
+    manifest: &Value,
+    keys: Option<&'a KeyRing>,
+) -> Result<Option<(Wrapped, &'a KeyRing)>, Error> {
+    let (encryption, text) =
+        (&manifest["encryption"], |text: &Value| text.as_str().unwrap_or_default().to_owned());
+    if encryption.is_null() {
+        return Ok(None);
+    }
+    let why = "it is encrypted, and the settings have no encryption.enabled=true with its key pair";
+    let keys = keys.ok_or_else(|| Error::Refused(why.to_owned()))?;
+    let master = encryption.get("masterKey").map(|key| (text(&key["name"]), text(&key["share"])));
+    let (data_key, aad) = (text(&encryption["dataKey"]), text(&encryption["aad"]));
+    Ok(Some((Wrapped { data_key, aad, master }, keys)))
+}
+
+/// The same manifest with its key under another master key, or under none.
+pub(super) fn rewrap(
+    bytes: &[u8],
+    (keys, masters): (Option<&KeyRing>, &MasterKeys),
+    master: Option<&str>,
+) -> Result<Vec<u8>, Error> {
+    let mut manifest = parse(bytes)?;
+    let (old, keys) = key_in(&manifest, keys)?.ok_or_else(|| damaged("it is not encrypted"))?;
+    manifest["encryption"] = encryption(&keys.rewrap(&old, masters, master)?);
+    Ok(manifest.to_string().into_bytes())
+}
+
 const fn last_chunk(size: u64, chunk_bytes: u64) -> u64 {
     if size == 0 { 0 } else { (size - 1) % chunk_bytes + 1 }
 }
@@ -96,12 +136,7 @@ fn number(parent: &Value, name: &str) -> Result<u64, Error> {
     number.ok_or_else(|| damaged(format!("its manifest has no valid {name}")))
 }
 
-/// Reads a manifest. Opening its key computes for milliseconds.
-pub(super) fn decode(
-    bytes: &[u8],
-    keys: Option<&KeyRing>,
-    piece_bytes: u64,
-) -> Result<Manifest, Error> {
+fn parse(bytes: &[u8]) -> Result<Value, Error> {
     let is_letter = |byte: &&u8| byte.is_ascii_alphanumeric() || b"+/=".contains(byte);
     if bytes.len() - bytes.iter().filter(is_letter).count() > STRUCTURE_MAX {
         return Err(damaged("its manifest has too many parts"));
@@ -111,15 +146,20 @@ pub(super) fn decode(
     if manifest["version"] != "1" {
         return Err(damaged("its manifest is not of version 1"));
     }
-    let key = match &manifest["encryption"] {
-        Value::Null => None,
-        encryption => {
-            let text = |name: &str| encryption[name].as_str().unwrap_or_default().to_owned();
-            let why = "it is encrypted, and the settings have no encryption.enabled=true with its key pair";
-            let keys = keys.ok_or_else(|| Error::Refused(why.to_owned()))?;
-            Some(keys.unwrap_key(&Wrapped { data_key: text("dataKey"), aad: text("aad") })?)
-        }
-    };
+    Ok(manifest)
+}
+
+/// Reads a manifest. Opening its key computes for milliseconds.
+pub(super) fn decode(
+    bytes: &[u8],
+    (keys, masters): (Option<&KeyRing>, &MasterKeys),
+    piece_bytes: u64,
+) -> Result<Manifest, Error> {
+    let manifest = parse(bytes)?;
+    let wrapped = key_in(&manifest, keys)?;
+    let master_changes =
+        wrapped.as_ref().and_then(|(key, _)| key.master.as_ref()).map(|_| masters.changes());
+    let key = wrapped.map(|(key, keys)| keys.unwrap_key(&key, masters)).transpose()?;
     let mut indexes = [const { None }; 5];
     for (place, name) in indexes.iter_mut().zip(INDEXES) {
         let index = &manifest["segmentIndexes"][name];
@@ -133,7 +173,7 @@ pub(super) fn decode(
     }
     let chunks = chunks_of(&manifest, key.is_some(), piece_bytes)?;
     let end_offset = manifest["remoteLogSegmentMetadata"]["endOffset"].as_i64();
-    Ok(Manifest { chunks, indexes, key, end_offset })
+    Ok(Manifest { chunks, indexes, key, end_offset, master_changes })
 }
 
 fn chunks_of(manifest: &Value, is_sealed: bool, piece_bytes: u64) -> Result<Chunks, Error> {

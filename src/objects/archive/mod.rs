@@ -37,11 +37,13 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::clock::Clock;
+use crate::encryption::MasterKeys;
 use crate::log::files::{File, Files};
 pub use crate::object_store::Error;
 use crate::object_store::Store;
 use crate::types::{LeaderEpoch, Millis, NodeId, Offset, PartitionId, TopicId, Uuid};
 use cache::Cache;
+pub use layout::{masters_in, with_masters};
 use sealing::KeyRing;
 use settings::Place;
 pub use settings::Settings;
@@ -186,6 +188,7 @@ struct Shared {
     address: String,
     /// None unless the settings switch encryption on.
     keys: Option<KeyRing>,
+    masters: Mutex<MasterKeys>,
     cache: Arc<Cache>,
     worker: Worker,
     /// The time from which on the limit of the rate allows the next bytes of an upload.
@@ -222,11 +225,22 @@ impl Archive {
             settings,
             store,
             address,
+            masters: Mutex::default(),
             keys,
             cache,
             worker,
             uploads_free_at,
         })))
+    }
+
+    /// Gives it the master keys, which the copies of encrypted topics need.
+    pub fn set_master_keys(&self, masters: MasterKeys) {
+        *self.0.masters.lock() = masters;
+    }
+
+    /// Whether there is a master key of this name.
+    pub fn has_master(&self, name: &str) -> bool {
+        self.0.masters().wrap(name, "", &[0; 32]).is_ok()
     }
 
     /// Whether new copies are encrypted.
@@ -238,6 +252,12 @@ impl Archive {
     pub fn statistics(&self) -> Statistics {
         let (requests, retries) = self.0.store.attempts();
         Statistics { requests, retries, ..self.0.cache.statistics() }
+    }
+}
+
+impl Shared {
+    fn masters(&self) -> MasterKeys {
+        self.masters.lock().clone()
     }
 }
 

@@ -97,7 +97,14 @@ impl Archive {
 
     async fn manifest(&self, key: &SegmentKey) -> Result<Arc<Manifest>, Error> {
         let download = || self.0.download_manifest(key);
-        self.0.cache.manifest(Key::new(key, Item::Manifest), &download).await
+        let read = || self.0.cache.manifest(Key::new(key, Item::Manifest), &download);
+        let manifest = read().await?;
+        if manifest.master_changes.is_none_or(|seen| seen == self.0.masters().changes()) {
+            return Ok(manifest);
+        }
+        // Its master key may be destroyed. Cached records are reached only through a manifest.
+        self.forget(key, 0..0);
+        read().await
     }
 
     /// Starts the downloads of at most `count` pieces from `first` on, as far as the settings and the cache allow.
@@ -140,10 +147,14 @@ impl Shared {
             let piece_bytes = shared.settings.piece_bytes;
             let manifest = if let Layout::Kafka = shared.settings.layout {
                 let chunks = Chunks::plain(shared.store.size(&(stem + LOG)).await?, piece_bytes);
-                Manifest { chunks, indexes: [const { None }; 5], key: None, end_offset: None }
+                let indexes = [const { None }; 5];
+                Manifest { chunks, indexes, key: None, end_offset: None, master_changes: None }
             } else {
                 let bytes = shared.store.get(&(stem + MANIFEST), manifest::BYTES_MAX).await?;
-                aside(move || manifest::decode(&bytes, shared.keys.as_ref(), piece_bytes)).await?
+                aside(move || {
+                    manifest::decode(&bytes, (shared.keys.as_ref(), &shared.masters()), piece_bytes)
+                })
+                .await?
             };
             Ok(Value::Manifest(Arc::new(manifest)))
         })

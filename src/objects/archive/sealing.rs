@@ -1,5 +1,8 @@
 //! The encryption of Aiven's format. Each copy has a key of its own for AES-256-GCM, which its manifest keeps under one
 //! of the operator's RSA keys. A sealed chunk is a nonce, the encrypted bytes, and a tag.
+//!
+//! The key of a copy of an encrypted topic is split in two: the RSA key wraps one share, and the topic's master key the
+//! other. So either can destroy the copy. Such a key names its pair as `ID+master`, which other programs refuse.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -11,10 +14,14 @@ use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use super::rsa::KeyPair;
 use super::{Error, damaged};
 use crate::encoding;
+use crate::encryption::MasterKeys;
 use crate::random::entropy;
 
 /// The bytes by which sealing makes a chunk longer.
 pub(super) const SEAL_BYTES: usize = NONCE_LEN + 16;
+
+/// The end of a pair's id in a key that needs a master key too.
+const SPLIT: &str = "+master";
 
 /// The files of the operator's keys.
 #[derive(Clone, Debug)]
@@ -42,11 +49,17 @@ pub(super) struct Wrapped {
     /// `ID:BASE64`.
     pub(super) data_key: String,
     pub(super) aad: String,
+    /// The name of a master key, and the share that it has wrapped, in base64.
+    pub(super) master: Option<(String, String)>,
 }
 
 fn secret() -> [u8; 32] {
     let halves = [entropy(), entropy()];
     std::array::from_fn(|at| halves[at / 16][at % 16])
+}
+
+fn xor(one: [u8; 32], other: [u8; 32]) -> [u8; 32] {
+    std::array::from_fn(|at| one[at] ^ other[at])
 }
 
 /// The bytes of the first section of a PEM file.
@@ -70,21 +83,65 @@ impl KeyRing {
         Ok(Self { active: files.active.clone(), pairs })
     }
 
-    /// The key for a new copy.
-    pub(super) fn new_key(&self) -> (DataKey, Wrapped) {
-        let pair = self.pairs.get(&self.active).expect("the settings have checked the id");
+    /// The key for a new copy, which needs the master key `master` too.
+    pub(super) fn new_key(
+        &self,
+        masters: &MasterKeys,
+        master: Option<&str>,
+    ) -> Result<(DataKey, Wrapped), Error> {
         let (key, aad) = (secret(), secret());
-        let wrapped = pair.wrap(&key, [secret(), secret()].as_flattened());
-        let data_key = format!("{}:{}", self.active, STANDARD.encode(wrapped));
-        (DataKey::new(&key, aad.to_vec()), Wrapped { data_key, aad: STANDARD.encode(aad) })
+        Ok((
+            DataKey::new(&key, aad.to_vec()),
+            self.wrap(key, STANDARD.encode(aad), masters, master)?,
+        ))
     }
 
-    pub(super) fn unwrap_key(&self, wrapped: &Wrapped) -> Result<DataKey, Error> {
+    fn wrap(
+        &self,
+        mut key: [u8; 32],
+        aad: String,
+        masters: &MasterKeys,
+        master: Option<&str>,
+    ) -> Result<Wrapped, Error> {
+        let pair = self.pairs.get(&self.active).expect("the settings have checked the id");
+        let (mut id, mut second) = (self.active.clone(), None);
+        if let Some(name) = master {
+            let share = secret();
+            let wrapped = masters.wrap(name, &aad, &share).map_err(Error::Refused)?;
+            (key, second) = (xor(key, share), Some((name.to_owned(), STANDARD.encode(wrapped))));
+            id += SPLIT;
+        }
+        let wrapped = pair.wrap(&key, [secret(), secret()].as_flattened());
+        Ok(Wrapped { data_key: format!("{id}:{}", STANDARD.encode(wrapped)), aad, master: second })
+    }
+
+    /// The same key under another master key, or under none.
+    pub(super) fn rewrap(
+        &self,
+        wrapped: &Wrapped,
+        masters: &MasterKeys,
+        master: Option<&str>,
+    ) -> Result<Wrapped, Error> {
+        self.wrap(self.open(wrapped, masters)?.0, wrapped.aad.clone(), masters, master)
+    }
+
+    pub(super) fn unwrap_key(
+        &self,
+        wrapped: &Wrapped,
+        masters: &MasterKeys,
+    ) -> Result<DataKey, Error> {
+        self.open(wrapped, masters).map(|(key, aad)| DataKey::new(&key, aad))
+    }
+
+    /// The key and the additional data. Without its master key a copy counts as damaged, as a segment does.
+    fn open(&self, wrapped: &Wrapped, masters: &MasterKeys) -> Result<([u8; 32], Vec<u8>), Error> {
         let parts = wrapped.data_key.split_once(':').and_then(|(id, key)| {
+            let id = if wrapped.master.is_some() { id.strip_suffix(SPLIT)? } else { id };
             let aad = STANDARD.decode(&wrapped.aad).ok().filter(|aad| aad.len() <= 1_024)?;
             Some((id, STANDARD.decode(key).ok()?, aad)).filter(|_| id.len() <= 256)
         });
-        let (id, key, aad) = parts.ok_or_else(|| damaged("its manifest has no valid key"))?;
+        let invalid = || damaged("its manifest has no valid key");
+        let (id, key, aad) = parts.ok_or_else(invalid)?;
         let pair = self.pairs.get(id).ok_or_else(|| {
             Error::Refused(format!(
                 "it is encrypted by the key pair {id:?}, which encryption.key.pairs lacks"
@@ -93,7 +150,11 @@ impl KeyRing {
         let key = pair.unwrap_key(&key);
         let key =
             key.ok_or_else(|| Error::Refused(format!("the key pair {id:?} does not open it")))?;
-        Ok(DataKey::new(&key, aad))
+        let Some((name, share)) = &wrapped.master else { return Ok((key, aad)) };
+        let is_name = name.len() <= 1_024 && !name.contains(char::is_control);
+        let share = STANDARD.decode(share).ok().filter(|_| is_name).ok_or_else(invalid)?;
+        let share = masters.unwrap(name, &wrapped.aad, &share).map_err(damaged)?;
+        Ok((xor(key, share), aad))
     }
 }
 

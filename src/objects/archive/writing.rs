@@ -13,7 +13,7 @@ use super::layout::{INDEXES, LOG, Layout, MANIFEST, ending_of};
 use super::manifest::{self, INDEX_BYTES_MAX, Written};
 use super::sealing::DataKey;
 use super::settings::Compression;
-use super::{Archive, Copied, Error, IndexKind, NewCopy, Shared};
+use super::{Archive, Copied, Error, IndexKind, NewCopy, SegmentKey, Shared};
 use crate::log::files::{File, read_exact_at};
 use crate::object_store::{Upload, aside};
 use crate::wire::compression::Codec;
@@ -46,16 +46,22 @@ impl Archive {
     /// Copies a segment. Each request has a deadline. After a failure it tries to remove what it has written; if the
     /// future is dropped, whole objects may stay.
     pub async fn copy(&self, copy: NewCopy) -> Result<Copied, Error> {
-        self.copy_fed(copy, None).await
+        self.copy_fed(copy, None, None).await
     }
 
-    /// The same with the batches of `feed`, if there is one, in the place of those in the file.
-    pub async fn copy_fed(&self, copy: NewCopy, feed: Option<Feed>) -> Result<Copied, Error> {
+    /// The same with the batches of `feed`, if there is one, in the place of those in the file. An encrypted copy can
+    /// be read only with the master key `master`, if one is named.
+    pub async fn copy_fed(
+        &self,
+        copy: NewCopy,
+        feed: Option<Feed>,
+        master: Option<Arc<str>>,
+    ) -> Result<Copied, Error> {
         let shared = self.0.clone();
         let task = async move {
             let layout = &shared.settings.layout;
             let stem = layout.stem(&copy.key)?;
-            match shared.write(&copy, &stem, feed).await {
+            match shared.write(&copy, &stem, feed, master).await {
                 Ok(stored_bytes) => {
                     let fields = shared.settings.fields;
                     let custom_metadata = layout.custom_metadata(&copy.key, stored_bytes, fields);
@@ -70,6 +76,20 @@ impl Archive {
         };
         self.0.worker.run(task).await
     }
+
+    /// Puts the key of an encrypted copy under another master key, or under none. Only its manifest is written.
+    pub async fn rewrap(&self, key: &SegmentKey, master: Option<String>) -> Result<(), Error> {
+        let (shared, layout) = (self.0.clone(), &self.0.settings.layout);
+        let (store, object) = (shared.store.clone(), layout.stem(key)? + MANIFEST);
+        let task = async move {
+            let old = store.get(&object, manifest::BYTES_MAX).await?;
+            let new = aside(move || {
+                manifest::rewrap(&old, (shared.keys.as_ref(), &shared.masters()), master.as_deref())
+            });
+            store.put(&object, new.await?.into()).await
+        };
+        self.0.worker.run(task).await.map_err(|error| error.about(&layout.name(key)))
+    }
 }
 
 impl Shared {
@@ -79,6 +99,7 @@ impl Shared {
         copy: &NewCopy,
         stem: &str,
         feed: Option<Feed>,
+        master: Option<Arc<str>>,
     ) -> Result<u64, Error> {
         // Nothing is written that could not be read again.
         let is_large = |index: &Bytes| index.len() >= INDEX_BYTES_MAX - 64;
@@ -88,7 +109,7 @@ impl Shared {
             ));
         }
         match self.settings.layout {
-            Layout::Aiven(_) => self.write_objects(copy, stem, feed).await,
+            Layout::Aiven(_) => self.write_objects(copy, stem, feed, master).await,
             Layout::Kafka => {
                 let mut stored = 0;
                 for (kind, index) in IndexKind::ALL.into_iter().zip(copy.indexes()) {
@@ -107,13 +128,16 @@ impl Shared {
         copy: &NewCopy,
         stem: &str,
         feed: Option<Feed>,
+        master: Option<Arc<str>>,
     ) -> Result<u64, Error> {
         let (shared, log, chunk_bytes) =
             (self.clone(), copy.log.clone(), self.settings.chunk_bytes);
         let indexes = copy.indexes().map(Option::<&Bytes>::cloned);
         let may_compress = copy.size.div_ceil(chunk_bytes) <= CHUNKS_MAX;
         let prepared = aside(move || {
-            let (key, wrapped) = shared.keys.as_ref().map(|keys| keys.new_key()).unzip();
+            let new =
+                shared.keys.as_ref().map(|keys| keys.new_key(&shared.masters(), master.as_deref()));
+            let (key, wrapped) = new.transpose()?.unzip();
             let seal = |index: Bytes| match &key {
                 Some(key) if !index.is_empty() => key.seal(&index).into(),
                 _ => index,

@@ -34,7 +34,7 @@ const STORED_BYTES_MAX: usize = 256 << 10;
 
 /// The ways in which an object that a log refers to gets lost.
 const WHY_MISSING: &str = "If these disks are an old copy, the cluster has deleted the object since: such a copy is no \
-                           backup of diskless topics. Otherwise the store has lost it, or a lifecycle rule has deleted it";
+                           backup of diskless topics. Otherwise the store, or a lifecycle rule, has removed it";
 
 /// The first batches of a read.
 #[derive(Debug, Default)]

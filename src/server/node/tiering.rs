@@ -97,6 +97,7 @@ impl Opened {
         thread: ArbiterHandle,
     ) -> Option<TieringParts> {
         let peers = || to_brokers(&context.config, &context.image, routes);
+        self.storage.set_master_keys(context.logs.as_ref()?.master_keys().clone());
         let shared = Tiering::new(Surroundings {
             node_id: context.node_id,
             cluster_id: context.cluster_id.clone(),

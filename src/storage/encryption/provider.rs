@@ -51,7 +51,8 @@ impl MasterKeys {
         })
     }
 
-    pub(super) fn wrap(
+    /// See [`KeyProvider::wrap`].
+    pub fn wrap(
         &self,
         master: &str,
         context: &str,
@@ -60,7 +61,8 @@ impl MasterKeys {
         self.provider()?.wrap(master, context, data_key)
     }
 
-    pub(super) fn unwrap(
+    /// See [`KeyProvider::unwrap`].
+    pub fn unwrap(
         &self,
         master: &str,
         context: &str,

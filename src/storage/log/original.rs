@@ -15,6 +15,7 @@ use super::producers::{Producers, marker, snapshot};
 use super::reference::Reference;
 use super::scan::{Bad, Found, Scanner};
 use super::segment::{Place, Segment};
+use super::settings::LogSettings;
 use super::{names, txn_index};
 use crate::encryption::is_encrypted;
 use crate::error::Error;
@@ -147,6 +148,11 @@ impl Segment {
                 .unwrap_or_else(|| snapshot::encode(replayed.unwrap_or_default().active())),
             epochs: epochs::encode(&epochs).into_bytes(),
         })
+    }
+
+    /// The master key for the copy of an encrypted segment; none if the topic's encryption is switched off.
+    pub fn master_for_copy(&self, settings: &LogSettings) -> Result<Option<Arc<str>>, Error> {
+        self.place().master_for_copies(settings)
     }
 
     fn check_whole(

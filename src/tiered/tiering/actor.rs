@@ -60,8 +60,6 @@ pub struct Copier {
     missing: BTreeMap<TopicIdPartition, Millis>,
     /// The time of the next search for them.
     search_at: Millis,
-    /// When each kind of warning was last logged.
-    warned_at: BTreeMap<&'static str, Millis>,
     watch: DeathWatch,
 }
 
@@ -78,7 +76,6 @@ impl Copier {
             deleted: BTreeSet::new(),
             missing: BTreeMap::new(),
             search_at: 0,
-            warned_at: BTreeMap::new(),
             watch,
         }
     }
@@ -169,7 +166,7 @@ impl Copier {
                     deleted.iter().for_each(|id| copier.expiring.hurry(*id, now));
                     copier.deleted.extend(deleted);
                 }
-                Err(why) if copier.may_warn("missing", now) => {
+                Err(why) if copier.may_warn("missing") => {
                     tracing::warn!(
                         why,
                         "copies without a topic stay until it is sure that the topic is deleted"
@@ -279,7 +276,7 @@ impl Copier {
             }
             Failure::Lasting(why) => (why, (lasting_ms, lasting_ms)),
         };
-        if self.may_warn("copy", now) {
+        if self.may_warn("copy") {
             tracing::warn!(partition = %replica.name, why, "a segment cannot be copied to remote storage");
         }
         let failures = self.tiering.board.change(&replica.id, |progress| {
@@ -307,7 +304,7 @@ impl Copier {
         ctx.spawn(wrap_future::<_, Self>(expiring).map(move |expired, copier, ctx| {
             let (now, failure) = (copier.tiering.passed(), expired.err());
             if let Some(why) = &failure
-                && copier.may_warn("delete", now)
+                && copier.may_warn("delete")
             {
                 tracing::warn!(topic_id = %id.topic_id, partition = id.partition, why, "copies cannot be deleted from remote storage");
             }
@@ -324,12 +321,8 @@ impl Copier {
         }));
     }
 
-    fn may_warn(&mut self, kind: &'static str, now: Millis) -> bool {
-        let may = self.warned_at.get(kind).is_none_or(|at| now - at >= WARNING_MS);
-        if may {
-            self.warned_at.insert(kind, now);
-        }
-        may
+    fn may_warn(&self, kind: &'static str) -> bool {
+        self.tiering.is_time_to_warn(kind, WARNING_MS)
     }
 
     fn report(&mut self, now: Millis) {
@@ -350,7 +343,7 @@ impl Copier {
             [("copying", lagging), ("deleting", deleting), ("following", following)]
         {
             if let Some(text) = &trouble
-                && self.may_warn(kind, now)
+                && self.may_warn(kind)
             {
                 tracing::warn!("{text}");
             }
@@ -374,9 +367,10 @@ impl Actor for Copier {
     fn started(&mut self, ctx: &mut Self::Context) {
         self.tiering.board.clear();
         ctx.run_interval(duration(self.tick_ms()), Self::tick);
-        let (sweeper, noter) = (self.tiering.clone(), self.tiering.clone());
+        let [sweeper, place, keys] = [(); 3].map(|()| self.tiering.clone());
         ctx.spawn(wrap_future::<_, Self>(async move { sweeper.keep_sweeping().await }));
-        ctx.spawn(wrap_future::<_, Self>(async move { noter.keep_place_note().await }));
+        ctx.spawn(wrap_future::<_, Self>(async move { place.keep_place_note().await }));
+        ctx.spawn(wrap_future::<_, Self>(async move { keys.keep_keys_note().await }));
     }
 }
 

@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 use super::machine::ids;
 use super::machine::pace::deadline_ms;
 use super::{Tiering, duration};
-use crate::archive::{Error as StoreError, NewCopy};
+use crate::archive::{Error as StoreError, NewCopy, with_masters};
 use crate::error::Error;
 use crate::faults;
 use crate::log::epochs::{EpochEntry, Epochs};
@@ -125,7 +125,12 @@ impl Tiering {
             original.transactions.is_empty() || faults::is_planted("copy-without-aborted");
         let names = Copies::new(&replica.name.topic, replica.id);
         self.board.change(&replica.id, |progress| progress.attempted_at = self.passed());
-        let uploaded = self.upload(&names, &mut copy, original).await;
+        let master = match original.is_encrypted {
+            true => segment.master_for_copy(&replica.settings().log),
+            false => Ok(None),
+        };
+        let master = master.map_err(|error| Failure::Passing(error.to_string()))?;
+        let uploaded = self.upload(&names, &mut copy, original, master).await;
         // A former leader's log may have been cut while its file was read.
         let is_valid = replica.leads()
             && replica.is_tiered()
@@ -187,6 +192,7 @@ impl Tiering {
         names: &Copies,
         copy: &mut SegmentCopy,
         original: Original,
+        master: Option<Arc<str>>,
     ) -> Result<(), Failure> {
         self.announce(names.partition(), copy).await.map_err(Failure::Passing)?;
         let failures = self.board.change(&names.partition().1, |progress| progress.failures());
@@ -209,11 +215,12 @@ impl Tiering {
             leader_epoch_checkpoint: original.epochs.into(),
             transactions: (!copy.txn_index_empty).then(|| Bytes::from(original.transactions)),
         };
-        let copied = timeout(deadline, self.tier().storage.copy_fed(new, feed)).await;
+        let masters = Vec::from_iter(master.as_deref().map(str::to_owned));
+        let copied = timeout(deadline, self.tier().storage.copy_fed(new, feed, master)).await;
         let copied = copied
             .map_err(|_| Failure::Passing(format!("the upload has not ended in {deadline:?}")))?;
         let note = copied?.custom_metadata;
-        copy.set_custom_metadata(note.as_deref());
+        copy.set_custom_metadata(with_masters(note.as_ref(), &masters).as_deref());
         let (len, max) = (
             note.map_or(0, |note| note.len()),
             self.tier().config.load().remote_log_metadata_custom_metadata_max_bytes(),

@@ -1,7 +1,8 @@
 //! Deletes copies: some of a partition, or all of one whose topic is gone or not tiered any more (KIP-950).
 //!
 //! The last leader of a deleted topic begins at once. If it dies, the leader of the partition of
-//! `__remote_log_metadata` finds copies of a topic that does not exist, and finishes.
+//! `__remote_log_metadata` finds copies of a topic that does not exist, and finishes. Both need proof that a person has
+//! deleted it: controllers that were started from old copies of their disks lack topics too.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,6 +24,8 @@ const AT_ONCE: usize = 300;
 /// How long a topic must be missing before the controller is asked. A controller that was replaced before the topic was
 /// created has resigned by then.
 const MISSING_MS: Millis = 10_000;
+/// How often the log tells of copies whose topic is missing without proof of its deletion.
+const UNPROVEN_WARNING_MS: Millis = 6 * 3_600_000;
 
 /// Marks a partition as being purged until it is dropped.
 struct Purging<'a>(&'a Tiering, TopicIdPartition);
@@ -89,13 +92,24 @@ impl Tiering {
         self.delete(&copies, &doomed).await
     }
 
-    /// Deletes all copies of a partition whose topic is surely deleted.
+    /// Deletes the copies of a partition whose topic is missing: all if its removal was seen, else only the marked ones.
     pub(super) async fn purge_deleted(&self, id: TopicIdPartition) -> Result<(), String> {
         let Some(copies) = self.tier().copies(&id).filter(|all| all.iter().len() > 0) else {
             return Ok(());
         };
-        self.delete(&copies, &copies.iter().cloned().collect::<Vec<_>>()).await?;
+        let is_removed = self.node.image.load().removals.has(id.topic_id);
+        let doomed = copies.iter().filter(|copy| is_removed || copy.state == CopyState::Deleting);
+        let doomed: Vec<_> = doomed.cloned().collect();
+        self.delete(&copies, &doomed).await?;
         let (storage, topic) = (&self.tier().storage, copies.partition().0);
+        if doomed.len() < copies.iter().len() {
+            if self.is_time_to_warn("unproven", UNPROVEN_WARNING_MS) {
+                tracing::warn!(topic, topic_id = %id.topic_id,
+                    "the metadata lacks a topic, and this broker has not seen it deleted: its copies stay. Bring it \
+                     back with vltava restore --from-tiered, or delete its folder in the store");
+            }
+            return Ok(());
+        }
         tracing::info!(
             topic,
             partition = id.partition,

@@ -53,7 +53,7 @@ impl Tiering {
             self.delete(&copies, &plan.doomed).await?;
         }
         self.sweep(replica, leader.copied).await;
-        Ok(())
+        self.rekey(replica).await
     }
 
     /// Whether the store lacks the object that makes a copy count. If it has it, these disks may be an old copy, and a

@@ -9,8 +9,8 @@
 //! 1. `machine` has the decisions: which segment is next, which copies expire, when each partition has its turn.
 //! 2. [`reader_actor`] follows the topic (`reading`), and keeps what it has read in files (`snapshot`). `writing` adds
 //!    records, and waits until they are read back.
-//! 3. [`actor`] gives the partitions their turns: `comparing` on every replica, `copying` and `expiring` on leaders,
-//!    `deleting` for topics that are gone or not tiered any more.
+//! 3. [`actor`] gives the partitions their turns: `comparing` on every replica, `copying`, `expiring` and `rekeying` on
+//!    leaders, `deleting` for topics that are gone or not tiered any more.
 //!    It also runs `sweeping`, which deletes the shared objects of diskless topics by the reports of `reporting`, with
 //!    the needs of `strays`, and keeps the files of `notes`.
 //! 4. `board` has each leader's progress, for metrics and warnings.
@@ -28,8 +28,8 @@
 //! * A replica deletes a segment only when it has read that finished copies have its records, epoch by epoch.
 //! * A record about a copy is in the topic before any of its objects exists, and after all are gone.
 //! * The log start passes a copy before the copy is deleted.
-//! * A copy is deleted for a missing topic only when the metadata is known to be newer than the copy, and this
-//!   cluster has made the copy.
+//! * A copy is deleted for a missing topic only when this broker has replayed the topic's removal, or another has
+//!   marked the copy. Metadata that merely lacks the topic may be an old copy.
 //! * No object is deleted that this cluster has not recorded as its own: an old copy of the disks knows too little.
 //! * No record is written that a broker of Kafka would stop at.
 //! * Every wait for the store or the topic ends, and a failure is repeated for ever, with pauses.
@@ -44,6 +44,7 @@ mod machine;
 mod notes;
 pub mod reader_actor;
 mod reading;
+mod rekeying;
 mod reporting;
 mod settings;
 mod snapshot;
@@ -103,7 +104,7 @@ pub struct Tiering {
     pace: Mutex<machine::pace::Pace>,
     /// The partitions whose copies are all being deleted. None of them counts meanwhile.
     purging: Mutex<BTreeSet<TopicIdPartition>>,
-    /// When each problem of the sweeper was last logged.
+    /// When each kind of warning was last logged.
     warned_at: Mutex<BTreeMap<&'static str, Millis>>,
 }
 
@@ -136,6 +137,16 @@ impl Tiering {
 
     fn tier(&self) -> &Tier {
         &self.node.tier
+    }
+
+    /// Whether a kind of warning is logged now: at most once in `every_ms`.
+    fn is_time_to_warn(&self, kind: &'static str, every_ms: Millis) -> bool {
+        let (mut warned_at, now) = (self.warned_at.lock(), self.passed());
+        let is_time = warned_at.get(kind).is_none_or(|at| now - at >= every_ms);
+        if is_time {
+            warned_at.insert(kind, now);
+        }
+        is_time
     }
 
     /// The time for pauses and deadlines.

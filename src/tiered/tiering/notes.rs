@@ -1,5 +1,6 @@
-//! The small files in which a broker notes facts about its store: the ledger of shared objects (`machine::ledger`), and
-//! the place of the objects, which the next start checks. Each log directory has both, so they outlast a lost disk.
+//! The small files in which a broker notes facts about its store: the ledger of shared objects (`machine::ledger`),
+//! the place of the objects, which the next start checks, and the master keys that copies need. Each log directory has
+//! all of them, so they outlast a lost disk.
 
 use std::io;
 use std::path::PathBuf;
@@ -8,20 +9,24 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::Tiering;
 use super::machine::ledger::Ledger;
 use super::strays::Strays;
+use super::{Tiering, duration};
 use crate::archive::{Archive, SegmentKey};
 use crate::blocking::spawn_blocking;
 use crate::log::files::{Durability, Files, remove_if_there, replace};
 use crate::log::reference::Needs;
 use crate::remote_log::{CopyState, SegmentCopy};
-use crate::types::TopicIdPartition;
+use crate::types::{Millis, TopicIdPartition};
 
 const LEDGER: &str = "diskless-runs";
 const PLACE: &str = "remote-storage-place";
 /// How often the note of the place is compared with the replicas.
 const PLACE_EVERY: Duration = Duration::from_millis(500);
+/// The name is that of the partitions' files, so that one search finds all that needs a master key.
+const KEYS: &str = "encryption-keys";
+/// The longest time between two looks at the master keys of all copies.
+const KEYS_EVERY_MS: Millis = 5_000;
 
 /// The files. All functions wait for the disks.
 pub struct Notes {
@@ -134,6 +139,23 @@ impl Tiering {
         }
     }
 
+    /// Keeps the note of the master keys up to date. It ends only if no copy is encrypted.
+    pub(super) async fn keep_keys_note(&self) {
+        let (mut written, mut is_caught_up) = (None, false);
+        while self.tier().storage.is_encrypted() {
+            let interval_ms = self.tier().config.load().remote_log_manager_task_interval_ms();
+            tokio::time::sleep(duration(interval_ms.min(KEYS_EVERY_MS))).await;
+            is_caught_up = is_caught_up || self.confirm_deleted(Vec::new()).await.is_ok();
+            let note =
+                self.keys_note().filter(|note| is_caught_up && Some(note) != written.as_ref());
+            if let Some(note) = note {
+                let notes = self.node.notes.clone();
+                let writing = spawn_blocking(move || notes.write(KEYS, &note).ok().map(|()| note));
+                written = writing.await.ok().flatten();
+            }
+        }
+    }
+
     /// Notes the facts since the last look, at a graceful stop. The logs are synced right afterwards.
     pub(super) fn finish_notes(&self) {
         let (notes, unsettled) = (&self.node.notes, self.tier().diskless.first_unsettled());
@@ -176,6 +198,6 @@ impl Tiering {
 }
 
 /// The best copy for the note depends on the prefix of the settings, and expires last.
-fn rank(copy: &SegmentCopy) -> (bool, i64) {
+fn rank(copy: &SegmentCopy) -> (bool, Millis) {
     (copy.custom_metadata().is_none(), copy.changed_at)
 }

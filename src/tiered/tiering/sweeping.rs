@@ -84,12 +84,8 @@ impl Tiering {
 
     /// Sets a sentence for the node's status, and logs it now and then.
     pub(super) fn set_problem(&self, kind: &'static str, text: Option<String>) {
-        if let Some(text) = &text {
-            let (mut warned_at, now) = (self.warned_at.lock(), self.passed());
-            if warned_at.get(kind).is_none_or(|at| now - at >= WARNING_MS) {
-                warned_at.insert(kind, now);
-                tracing::warn!("{text}");
-            }
+        if let Some(text) = text.as_ref().filter(|_| self.is_time_to_warn(kind, WARNING_MS)) {
+            tracing::warn!("{text}");
         }
         self.tier().set_trouble(kind, text);
     }

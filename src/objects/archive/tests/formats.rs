@@ -193,8 +193,9 @@ fn a_key_and_a_chunk_of_aivens_plug_in_are_opened() {
     let aad = "CiGzpowRbTIswyDbYIztgbojSaFQ8y6WAQW35R5Low0=";
     let sealed = STANDARD.decode("aqWf44PJM5gNtYwai948BiKryMlyLOTnKD8fCtw/8rn7MBY=");
     let keys = KeyRing::read(&aiven(ENCRYPTED).key_pairs.expect("they are set")).expect("a pair");
-    let wrapped = sealing::Wrapped { data_key: data_key.to_owned(), aad: aad.to_owned() };
-    let key = keys.unwrap_key(&wrapped).expect("it is for this pair");
+    let wrapped =
+        sealing::Wrapped { data_key: data_key.to_owned(), aad: aad.to_owned(), master: None };
+    let key = keys.unwrap_key(&wrapped, &MasterKeys::default()).expect("it is for this pair");
     assert_eq!(key.open(&mut sealed.expect("base64")), Ok(&b"offsets"[..]));
 }
 

@@ -72,3 +72,27 @@ fn decrypted_records_are_never_cached_on_a_disk() {
     assert!(aiven("").cache.disk > 0);
     assert_eq!(aiven(ENCRYPTED).cache.disk, 0);
 }
+
+#[test]
+fn another_place_is_taken_only_if_it_has_the_objects() {
+    let [old, new] = [(); 2].map(|()| tempfile::tempdir().expect("a folder"));
+    let open = |root: &Path, more: &str| {
+        let settings = aiven(&format!("storage.root={} {more}", root.display()));
+        let files = Arc::new(MemoryFiles::new());
+        let surroundings =
+            Surroundings { files, cache_dir: None, clock: Clock::System, store: None };
+        Archive::open(&settings, surroundings).expect("it opens")
+    };
+    let first = open(old.path(), "custom.metadata.fields.include=OBJECT_PREFIX");
+    let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
+    let copied = runtime.block_on(first.copy(new_copy(b"records"))).expect("it is copied");
+    runtime.block_on(first.put_shared("id/1/0", "a".into())).expect("it is written");
+    let prefixed = SegmentKey { custom_metadata: copied.custom_metadata, ..key() };
+    let notes = [(Some("id"), None), (None, Some(&key())), (None, Some(&prefixed)), (None, None)]
+        .map(|(cluster_id, copy)| first.place_note(cluster_id, copy));
+    let takes = |archive: Archive| notes.each_ref().map(|note| archive.check_place(note).is_ok());
+    assert_eq!(takes(open(old.path(), "key.prefix=other/")), [false, false, true, true]);
+    assert_eq!(takes(open(new.path(), "")), [false, false, false, true]);
+    std::fs::rename(old.path(), new.path().join("moved")).expect("it is moved");
+    assert_eq!(takes(open(&new.path().join("moved"), "")), [true; 4]);
+}

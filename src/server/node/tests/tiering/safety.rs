@@ -190,3 +190,84 @@ fn a_record_from_the_future_does_not_keep_a_log_on_the_disk() {
         site.until_starts((0, 1)).await;
     });
 }
+
+#[test]
+fn the_copies_of_a_topic_that_old_metadata_lacks_stay() {
+    simulate(|| async {
+        let mut site = Site::new(&[], &[]).await;
+        site.delete_topic().await;
+        eventually("it is created", || site.node().image().topics.id(REMOTE_LOG_TOPIC).is_some())
+            .await;
+        rounds(3).await;
+        let old = site.files.after_kill();
+        site.node().ask(&create("t", 1, &[("remote.storage.enable", "true")]), CREATE).await;
+        site.open().await;
+        site.write(1).await;
+        site.until_stored(&[0]).await;
+        site.kill().await;
+        let metadata = Path::new("/data/__cluster_metadata-0");
+        site.files.remove_dir(metadata).expect("it is there");
+        site.files.create_dir(metadata).expect("there is room");
+        for path in old.list(metadata).expect("a folder").iter().map(|one| metadata.join(&one.name))
+        {
+            let file = site.files.create(&path).expect("a file");
+            file.write_at(&old.read(&path).expect("a file"), 0).expect("there is room");
+        }
+        site.start(&[]).await;
+        rounds(60).await;
+        assert!(site.replica().is_none());
+        site.until_stored(&[0]).await;
+    });
+}
+
+#[test]
+fn copies_follow_their_topics_master_key_and_are_destroyed_with_it() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let path = folder.path().join("keys");
+    let keep = |names: &[u8]| {
+        let lines =
+            names.iter().map(|name| format!("k{name} = {}\n", format!("0{name}").repeat(32)));
+        std::fs::write(&path, lines.collect::<String>()).expect("it can be written");
+    };
+    keep(&[1, 2]);
+    let settings = [
+        ("encryption.keys.location", path.to_str().expect("plain")),
+        ("rsm.config.encryption.enabled", "true"),
+        ("rsm.config.encryption.key.pair.id", "a"),
+        ("rsm.config.encryption.key.pairs", "a"),
+        (
+            "rsm.config.encryption.key.pairs.a.public.key.file",
+            "../objects/archive/tests/public.pem",
+        ),
+        (
+            "rsm.config.encryption.key.pairs.a.private.key.file",
+            "../objects/archive/tests/private.pem",
+        ),
+    ];
+    simulate(|| async {
+        let site = Site::new(&settings, &[("encryption.key", "k1")]).await;
+        let until_noted = async |text: &str| {
+            let note = || site.files.read(Path::new("/data/encryption-keys")).unwrap_or_default();
+            eventually(text, || note() == text.as_bytes()).await;
+        };
+        let read_with = async |names: &[u8]| {
+            keep(names);
+            rounds(5).await;
+            let tier = site.node().replicas().tier().expect("it is on");
+            let copies =
+                tier.copies(&site.replica().expect("it is there").id).expect("they are read");
+            tier.storage.read(&copies.key(copies.iter().next().expect("a copy")), 0, 9).await
+        };
+        site.write(1).await;
+        until_noted("copies t-0 k1\n").await;
+        assert_eq!(site.set(&[("encryption.key", "k2")]).await, None);
+        until_noted("copies t-0 k2\n").await;
+        assert!(read_with(&[2]).await.is_ok());
+        let error = read_with(&[1]).await.expect_err("the key is destroyed");
+        assert!(error.to_string().contains("there is no master key k2"), "{error}");
+        keep(&[2]);
+        assert_eq!(site.set(&[("encryption.key", "none")]).await, None);
+        until_noted("").await;
+        assert!(read_with(&[1]).await.is_ok());
+    });
+}

@@ -151,11 +151,15 @@ fn open(settings: &BTreeMap<String, String>) -> Result<Archive, Failure> {
     let own = settings
         .iter()
         .filter_map(|(key, value)| Some((key.strip_prefix(prefix)?.to_owned(), value.clone())));
+    // Without them, each copy of an encrypted topic names the key that it lacks.
+    let masters = master_keys(settings).unwrap_or_default();
     let settings = Settings::parse(class, prefix, &own.collect()).map_err(Failure::new)?;
     // The cache's directory may be that of a node that runs.
     let surroundings =
         Surroundings { files: Arc::new(Disk), cache_dir: None, clock: Clock::System, store: None };
-    Archive::open(&settings, surroundings).map_err(Failure::new)
+    let archive = Archive::open(&settings, surroundings).map_err(Failure::new)?;
+    archive.set_master_keys(masters);
+    Ok(archive)
 }
 
 async fn topics_in(archive: &Archive, parsed: &Parsed) -> Result<Topics, Failure> {
