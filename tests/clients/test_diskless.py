@@ -96,7 +96,7 @@ def test_a_broker_refuses_another_prefix_and_its_objects_go_when_it_is_gone(tmp_
             asked = len(store.requests)
             until("three rounds have passed", lambda: [method for method, _ in store.requests[asked:]].count("PUT") > 3)
             assert topic.read() == values(0, 3)
-            topic.delete_records(3)
+            topic.alter({"retention.ms": 1})
             until("the shared objects are deleted", lambda: not shared(store))
         finally:
             nodes.end()

@@ -19,6 +19,8 @@ use super::s3::{self, S3, Variables};
 /// The most entries of one folder, and the most pages of its list.
 const ENTRIES_MAX: usize = 3_000_000;
 const PAGES_MAX: usize = 100_000;
+/// How deep folders are searched for an object.
+const DEPTH_MAX: usize = 8;
 /// How often objects are deleted again that a busy store has left.
 const DELETION_ROUNDS: u32 = 6;
 
@@ -126,11 +128,36 @@ impl Store {
 
     /// The objects and folders whose keys begin with `prefix` and have no further slash.
     pub(crate) async fn list(&self, prefix: &str) -> Result<Page, Error> {
+        let (page, bare) = (self.list_as(prefix, prefix).await?, prefix.trim_start_matches('/'));
+        let is_empty = page.objects.is_empty() && page.folders.is_empty();
+        match is_empty && bare != prefix && self.drops_slashes(bare).await? {
+            true => self.list_as(bare, prefix).await,
+            false => Ok(page),
+        }
+    }
+
+    /// Whether an object below `bare` is also found with a slash in front. Such a store may list it only without.
+    async fn drops_slashes(&self, bare: &str) -> Result<bool, Error> {
+        let mut folder = bare.to_owned();
+        for _ in 0..DEPTH_MAX {
+            let mut page = self.0.repeat(bare, 0, &|| self.0.backend.list(&folder, None)).await?;
+            if let Some(object) = page.objects.first() {
+                let found = self.find(&format!("/{}", object.key), Some(0..1), 1).await?;
+                return Ok(matches!(found, Found::Object(_) | Found::Archived(_)));
+            }
+            let Some(inner) = page.folders.pop() else { break };
+            folder = inner;
+        }
+        Ok(false)
+    }
+
+    /// All pages of the list of `asked`, with keys that begin with `prefix`.
+    async fn list_as(&self, asked: &str, prefix: &str) -> Result<Page, Error> {
         let mut all = Page::default();
         for _ in 0..PAGES_MAX {
             let from = all.next.take();
             let mut page =
-                self.0.repeat(prefix, 0, &|| self.0.backend.list(prefix, from.as_deref())).await?;
+                self.0.repeat(prefix, 0, &|| self.0.backend.list(asked, from.as_deref())).await?;
             let keys = page.objects.iter_mut().map(|object| &mut object.key);
             keys.chain(&mut page.folders).try_for_each(|key| restore_prefix(key, prefix))?;
             all.objects.extend(page.objects);

@@ -240,6 +240,24 @@ async fn listed_keys_have_the_prefix_or_the_list_fails() {
     .await;
 }
 
+#[tokio::test]
+async fn a_store_that_drops_a_leading_slash_is_listed_without_it() {
+    let list = "<ListBucketResult><Contents><Key>main/kafka/a</Key><Size>3</Size>\
+                <LastModified>1970-01-01T00:00:07.000Z</LastModified></Contents></ListBucketResult>";
+    for is_same_object in [true, false] {
+        let rule = |head: &Head, _: &str| match head.parameter("prefix") {
+            Some("main%2Fkafka%2F") => Some((200, list)),
+            Some(_) => Some((200, "<ListBucketResult></ListBucketResult>")),
+            None => is_same_object.then_some((200, "abc")),
+        };
+        with_store(&KEYS, &rule, async |store| {
+            let objects = store.list("/kafka/").await.expect("a list").objects;
+            assert_eq!(objects.first().map(|one| &*one.key), is_same_object.then_some("/kafka/a"));
+        })
+        .await;
+    }
+}
+
 #[test]
 fn a_directory_bucket_is_refused() {
     let error =
