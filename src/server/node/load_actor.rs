@@ -130,7 +130,9 @@ fn fullest(parts: &NodeParts) -> Option<(usize, u64, u64)> {
         let Ok(volume) = rustix::fs::statvfs(dir.path()) else { continue };
         let bytes = |blocks: u64| blocks.saturating_mul(volume.f_frsize);
         let free = if dir.room().look_whether_full() { 0 } else { bytes(volume.f_bavail) };
-        let total = bytes(volume.f_blocks);
+        // As df counts: the blocks that only root may use are neither used nor free.
+        let total =
+            bytes(volume.f_blocks.saturating_sub(volume.f_bfree.saturating_sub(volume.f_bavail)));
         volumes.push((index, total, total.saturating_sub(free)));
     }
     volumes.into_iter().max_by_key(|(_, total, used)| used / (total / 1000).max(1))

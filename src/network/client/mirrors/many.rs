@@ -2,22 +2,27 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use super::{Action, Start, change_of, start_of};
-use crate::client::{ClientError, Cluster};
+use super::state::Loss;
+use super::{Action, PREVIEW, Start, change_of, question, start_of};
+use crate::client::{ClientError, Cluster, Connection};
 use crate::error::ErrorCode;
+use crate::types::PartitionId;
+use crate::wire::messages::describe_configs::{DescribeConfigsRequest, DescribeConfigsResult};
 use crate::wire::messages::incremental_alter_configs::{
     AlterConfigsResource, IncrementalAlterConfigsRequest,
 };
 
 /// The most topics in one request.
 pub const TOPICS_MAX: usize = 1_000;
-/// The most starts that are sent in one request: the broker asks the source about them before it answers.
+/// The most starts or previews that are sent in one request: the broker asks the source about them before it answers.
 const STARTS_MAX: usize = 100;
 /// The refusal of a topic that must be sent again without the others. Earlier releases give it to all but single ones.
 pub const SEND_ALONE: &str = "A request changes one cluster mirror or one topic.";
+/// The same for a preview.
+pub const ASK_ALONE: &str = "A request describes one resource of cluster mirrors.";
 
 /// The result of each topic.
-pub type Results = BTreeMap<String, Result<(), ClientError>>;
+pub type Results<T = ()> = BTreeMap<String, Result<T, ClientError>>;
 
 /// [`super::change`] for many topics.
 pub async fn change(cluster: &mut Cluster, topics: &[String], action: Action) -> Results {
@@ -34,6 +39,76 @@ pub async fn start(
 ) -> Results {
     let resources = topics.iter().map(|topic| start_of(link, topic, options));
     send(cluster, resources.collect(), STARTS_MAX).await
+}
+
+/// [`super::preview`] for many topics. Each broker counts for the partitions that it leads.
+pub async fn preview(
+    cluster: &mut Cluster,
+    link: &str,
+    topics: &[String],
+) -> Result<Results<BTreeMap<PartitionId, Loss>>, ClientError> {
+    let mut found = Results::<BTreeMap<PartitionId, Option<Loss>>>::new();
+    for id in cluster.node_ids().await? {
+        let Ok(connection) = cluster.node(id).await else { continue };
+        for some in topics.chunks(STARTS_MAX) {
+            for (topic, result) in some.iter().zip(previews_of(&connection, link, some).await?) {
+                let known = found.entry(topic.clone()).or_insert_with(|| Ok(BTreeMap::new()));
+                if let Ok(losses) = known
+                    && let Err(error) = add_losses(losses, result)
+                {
+                    *known = Err(error);
+                }
+            }
+        }
+    }
+    let whole = |topic: &str, losses: BTreeMap<PartitionId, Option<Loss>>| {
+        let answered = |(partition, loss): (PartitionId, Option<Loss>)| {
+            let text = || Some(format!("The leader of {topic}-{partition} does not answer."));
+            let unknown = || ClientError::api(ErrorCode::LeaderNotAvailable.code(), text());
+            Ok((partition, loss.ok_or_else(unknown)?))
+        };
+        losses.into_iter().map(answered).collect()
+    };
+    let all = found.into_iter().map(|(topic, losses)| {
+        let losses = losses.and_then(|losses| whole(&topic, losses));
+        (topic, losses)
+    });
+    Ok(all.collect())
+}
+
+/// One result for each of `topics`, in their order.
+async fn previews_of(
+    connection: &Connection,
+    link: &str,
+    topics: &[String],
+) -> Result<Vec<DescribeConfigsResult>, ClientError> {
+    let alone = |topic: &String| question(PREVIEW, &format!("{link}:{topic}"));
+    let resources = topics.iter().flat_map(|topic| alone(topic).resources).collect();
+    let request = DescribeConfigsRequest { resources, ..Default::default() };
+    let mut results = connection.ask(&request).await?.results;
+    if results.iter().any(|result| result.error_message.as_deref() == Some(ASK_ALONE)) {
+        results.clear();
+        for topic in topics {
+            results.extend(connection.ask(&alone(topic)).await?.results);
+        }
+    }
+    if results.len() == topics.len() { Ok(results) } else { Err(super::empty()) }
+}
+
+fn add_losses(
+    losses: &mut BTreeMap<PartitionId, Option<Loss>>,
+    result: DescribeConfigsResult,
+) -> Result<(), ClientError> {
+    ClientError::check(result.error_code, result.error_message)?;
+    // The parts of a partition's loss follow its total.
+    for entry in result.configs {
+        if let Ok(partition) = entry.name.trim_end_matches(":parts").parse() {
+            let (known, told) =
+                (losses.entry(partition).or_default(), entry.value.unwrap_or_default());
+            *known = known.iter().copied().chain(Loss::decode(&told)).max_by_key(|it| it.total());
+        }
+    }
+    Ok(())
 }
 
 async fn send(

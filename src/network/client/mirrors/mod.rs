@@ -312,23 +312,6 @@ pub async fn preview(
     topic: &str,
 ) -> Result<BTreeMap<PartitionId, Loss>, ClientError> {
     require_vltava(cluster).await?;
-    let request = question(PREVIEW, &format!("{link}:{topic}"));
-    let mut found: BTreeMap<PartitionId, Option<Loss>> = BTreeMap::new();
-    for id in cluster.node_ids().await? {
-        let Ok(connection) = cluster.node(id).await else { continue };
-        // The parts of a partition's loss follow its total.
-        for (name, text) in entries(connection.ask(&request).await?)? {
-            if let Ok(partition) = name.trim_end_matches(":parts").parse() {
-                let known = found.entry(partition).or_default();
-                *known =
-                    known.iter().copied().chain(Loss::decode(&text)).max_by_key(|it| it.total());
-            }
-        }
-    }
-    let answered = |(partition, records): (PartitionId, Option<Loss>)| {
-        let text = || Some(format!("The leader of {topic}-{partition} does not answer."));
-        let unknown = || ClientError::api(ErrorCode::LeaderNotAvailable.code(), text());
-        Ok((partition, records.ok_or_else(unknown)?))
-    };
-    found.into_iter().map(answered).collect()
+    let mut all = many::preview(cluster, link, &[topic.to_owned()]).await?;
+    all.remove(topic).unwrap_or_else(|| Ok(BTreeMap::new()))
 }

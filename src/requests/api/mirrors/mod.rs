@@ -33,6 +33,7 @@ mod dispatching;
 mod fetching;
 mod leading;
 mod machine;
+mod previewing;
 pub(super) mod requests;
 mod retention;
 mod settling;

@@ -9,13 +9,12 @@
 
 use std::time::Duration;
 
-use super::cutting::{self, Cut};
-use super::{copier, source, starting};
+use super::{copier, previewing, source, starting};
 use crate::api::context::{Call, Context, ListenerKind};
 use crate::api::{forward, permissions};
 use crate::client::identity;
 use crate::client::mirrors::link::{OWNER, is_secret};
-use crate::client::mirrors::many::{SEND_ALONE, TOPICS_MAX};
+use crate::client::mirrors::many::{ASK_ALONE, SEND_ALONE, TOPICS_MAX};
 use crate::client::mirrors::state::Stored;
 use crate::client::mirrors::{
     ACTION, LINK, PREVIEW, REPORT, TOPIC, TRUNCATE, entry_of, resource_with,
@@ -32,12 +31,12 @@ use crate::wire::messages::incremental_alter_configs::{
     IncrementalAlterConfigsResponse,
 };
 
-type Entries = Vec<(String, Option<String>)>;
+pub(super) type Entries = Vec<(String, Option<String>)>;
 
 /// How long a node may take to say which software it runs.
 const ANSWER_MAX: Duration = Duration::from_secs(5);
 
-fn invalid(text: &str) -> ApiError {
+pub(super) fn invalid(text: &str) -> ApiError {
     ApiError::new(ErrorCode::InvalidRequest, text)
 }
 
@@ -201,12 +200,16 @@ pub(in crate::api) async fn describe(
     call: &Call,
     request: DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
-    let (is_single, mut results) = (request.resources.len() == 1, Vec::new());
-    for resource in request.resources {
-        let found = match is_single {
-            true => entries(call, &resource).await,
-            false => Err(invalid("A request describes one resource of cluster mirrors.")),
-        };
+    let all = &request.resources;
+    let are_previews =
+        all.len() <= TOPICS_MAX && all.iter().all(|resource| resource.resource_type == PREVIEW);
+    let found = match all.as_slice() {
+        _ if are_previews => Box::pin(previews(call, all)).await,
+        [resource] => Ok(vec![entries(call, resource)]),
+        _ => Err(invalid(ASK_ALONE)),
+    };
+    let (found, mut results) = (found.unwrap_or_else(|it| vec![Err(it); all.len()]), Vec::new());
+    for (resource, found) in request.resources.into_iter().zip(found) {
         let config = |(name, value): (String, Option<String>)| DescribeConfigsResourceResult {
             name,
             is_sensitive: value.is_none(),
@@ -225,13 +228,18 @@ pub(in crate::api) async fn describe(
     DescribeConfigsResponse { results, ..Default::default() }
 }
 
-async fn entries(call: &Call, resource: &DescribeConfigsResource) -> Result<Entries, ApiError> {
+async fn previews(
+    call: &Call,
+    all: &[DescribeConfigsResource],
+) -> Result<Vec<Result<Entries, ApiError>>, ApiError> {
+    call.check_cluster(&permissions::INCREMENT_CONFIGS)?;
+    let names: Vec<_> = all.iter().map(|resource| resource.resource_name.as_str()).collect();
+    previewing::all(&call.context, &names).await
+}
+
+fn entries(call: &Call, resource: &DescribeConfigsResource) -> Result<Entries, ApiError> {
     let (context, name) = (&*call.context, resource.resource_name.as_str());
     let (image, mut entries) = (context.image(), Entries::new());
-    if resource.resource_type == PREVIEW {
-        call.check_cluster(&permissions::INCREMENT_CONFIGS)?;
-        return preview(context, &image, name).await;
-    }
     call.check_cluster(&permissions::DESCRIBE_CONFIGS)?;
     let is_wanted = |other: &str| name.is_empty() || name == other;
     match resource.resource_type {
@@ -263,37 +271,6 @@ async fn entries(call: &Call, resource: &DescribeConfigsResource) -> Result<Entr
             entries = copier::entries(context, &link);
         }
         _ => return Err(invalid("This kind of resource has no description.")),
-    }
-    Ok(entries)
-}
-
-/// The records that each partition would lose by a start, or without a link by a recovery; no number for those that
-/// other brokers lead.
-async fn preview(context: &Context, image: &Image, name: &str) -> Result<Entries, ApiError> {
-    let (link, name) = name.split_once(':').ok_or_else(|| invalid("The name is link:topic."))?;
-    let is_recovery = link.is_empty();
-    let topic = image.topics.by_name(name);
-    let topic = topic.filter(|_| mirrors::is_mirrored(image, name) == is_recovery);
-    let Some(topic) = topic else { return Ok(Entries::new()) };
-    let recovered = |(_, stored): (_, Stored)| stored.recovered(true);
-    let kept: Vec<_> = match is_recovery {
-        true => mirrors::all_stored(image, topic).into_iter().map(recovered).collect(),
-        false => source::plan(context, image, link, name).await?.keep,
-    };
-    let (ids, mut entries): (Vec<_>, _) =
-        (topic.registrations().map(|(id, _)| id).collect(), Entries::new());
-    for (id, Stored { keep, keep_from, .. }) in ids.into_iter().zip(kept) {
-        let Some(keep) = keep else { continue };
-        let is_alone = cutting::is_alone(image, id);
-        let loss = match context.partitions.get(&id).filter(|replica| replica.leads()) {
-            Some(it) => {
-                it.with_log(move |log| Cut::of(log, keep, keep_from, is_alone).loss).await.ok()
-            }
-            None => None,
-        };
-        let (number, total) = (id.partition, loss.map(|loss| loss.total().to_string()));
-        entries.push((number.to_string(), Some(total.unwrap_or_default())));
-        entries.extend(loss.map(|loss| (format!("{number}:parts"), Some(loss.encode()))));
     }
     Ok(entries)
 }

@@ -24,7 +24,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The most markers in one write.
 const MARKERS_MAX: usize = 10_000;
 /// The most partitions that wait for the disk at once.
-const STEPS_MAX: usize = 16;
+const STEPS_MAX: usize = 64;
 
 pub(super) async fn run(context: Arc<Context>) {
     let (mut shown, mut longer) = (context.shown.subscribe(), Duration::ZERO);

@@ -1,5 +1,6 @@
 //! The other cluster of a link: the way to it, and the plan for a topic that begins to be mirrored from it.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -187,6 +188,8 @@ pub(super) struct Opened {
     pub(super) link: Link,
     pub(super) source: Cluster,
     metadata: MetadataResponse,
+    /// The topics that the source has mirrored itself, once it has been asked.
+    mirrored: Option<BTreeMap<String, Described>>,
 }
 
 impl Opened {
@@ -204,7 +207,22 @@ impl Opened {
         let mut source = cluster(&link, settings);
         let metadata = source.metadata(Some(names), false).await;
         let metadata = metadata.map_err(|error| unanswered(source.with_cause(error)))?;
-        Ok(Self { link, source, metadata })
+        Ok(Self { link, source, metadata, mirrored: None })
+    }
+
+    /// Those of the topics that the source has mirrored too, and perhaps others. One request asks for all.
+    pub(super) async fn mirrored(&mut self) -> Result<&BTreeMap<String, Described>, ClientError> {
+        if self.mirrored.is_none() {
+            let topics = &self.metadata.topics;
+            let only =
+                topics.first().filter(|_| topics.len() == 1).and_then(|it| it.name.as_deref());
+            let all = match client::mirrors::stored(&mut self.source, only).await {
+                Err(ClientError::Unsupported(_)) => Vec::new(),
+                found => found?,
+            };
+            self.mirrored = Some(all.into_iter().map(|one| (one.topic.clone(), one)).collect());
+        }
+        Ok(self.mirrored.get_or_insert_default())
     }
 
     /// The plan for the records of one of the topics. `starting` adds the rest.
@@ -229,27 +247,10 @@ impl Opened {
         let partitions = theirs.partitions.len();
         let mut plan = Plan { mirror, partitions, keep: Vec::new(), settings: Vec::new() };
         if let Some(ours) = image.topics.by_name(name) {
-            relate(context, image, &mut self.source, ours, &mut plan).await?;
+            let theirs = self.mirrored().await.map_err(unanswered)?.get(name).cloned();
+            relate(context, image, &mut self.source, (ours, theirs), &mut plan).await?;
         }
         Ok(plan)
-    }
-}
-
-/// Asks the source of the link `link` about the records of the topic `name`.
-pub(super) async fn plan(
-    context: &Context,
-    image: &Image,
-    link: &str,
-    name: &str,
-) -> Result<Plan, ApiError> {
-    Opened::new(context, image, link, &[name.to_owned()]).await?.plan(context, image, name).await
-}
-
-/// The state of the topic at the source, if that has mirrored it too.
-async fn their_mirror(source: &mut Cluster, name: &str) -> Result<Option<Described>, ClientError> {
-    match client::mirrors::stored(source, Some(name)).await {
-        Err(ClientError::Unsupported(_)) => Ok(None),
-        found => Ok(found?.pop()),
     }
 }
 
@@ -259,7 +260,7 @@ async fn relate(
     context: &Context,
     image: &Image,
     source: &mut Cluster,
-    ours: &TopicImage,
+    (ours, theirs): (&TopicImage, Option<Described>),
     plan: &mut Plan,
 ) -> Result<(), ApiError> {
     let name = &*ours.name;
@@ -269,7 +270,6 @@ async fn relate(
     if ours.partitions.len() > plan.partitions {
         return Err(refused(format!("Topic '{name}' has more partitions than at the source.")));
     }
-    let theirs = their_mirror(source, name).await.map_err(unanswered)?;
     let their_generation = theirs.as_ref().map_or(-1, |theirs| theirs.mirror.generation);
     let is_from = |mirror: &Mirror, cluster: &str, id| {
         mirror.source_cluster == cluster && mirror.source_topic == id

@@ -1,28 +1,16 @@
 //! Plans the start of many topics over one connection to the source: their settings, and the reasons to refuse them.
 
-use std::collections::BTreeMap;
-
 use super::source::{Opened, Plan, refused, unanswered};
 use super::topic_settings::{self, Extent, Rules, Theirs};
 use crate::api::context::Context;
 use crate::client::mirrors::link::{Link, REMOTE_TOPICS, remote_kind};
-use crate::client::{self, ClientError, Cluster};
+use crate::client::{ClientError, Cluster, identity};
 use crate::config::master_key;
 use crate::error::ApiError;
 use crate::metadata::Image;
 use crate::metadata::configs::ResourceType;
 use crate::metadata::own_settings::ENCRYPTION_KEY;
 use crate::wire::messages::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
-
-/// The facts that only a source of Vltava tells, and only to a user who may describe its cluster's settings.
-#[derive(Default)]
-struct Inside {
-    /// The generations of the topics that it has mirrored. Without them a later way back may copy more than the
-    /// difference.
-    generations: BTreeMap<String, i64>,
-    /// Its key for all topics.
-    encryption_key: String,
-}
 
 /// The plan of each of `names`, in their order.
 pub(super) async fn plan_all(
@@ -33,7 +21,9 @@ pub(super) async fn plan_all(
 ) -> Result<Vec<Result<Plan, ApiError>>, ApiError> {
     let mut opened = Opened::new(context, image, link, names).await?;
     let mut answer = topic_settings::ask(&mut opened.source, names).await.map_err(unanswered)?;
-    let inside = inside(&mut opened.source, names).await.unwrap_or_default();
+    // Without the permission to ask, a later way back may copy more than the difference.
+    let mirrored = opened.mirrored().await.cloned().unwrap_or_default();
+    let key_of_all = encryption_key(&mut opened.source).await.unwrap_or_default();
     let (config, mut plans) = (context.config.load_full(), Vec::new());
     let rules = Rules::new(&config, &opened.link);
     for name in names {
@@ -48,26 +38,18 @@ pub(super) async fn plan_all(
                 plan.settings = rules.changes(&theirs, ours, Extent::NoLoss);
                 return Ok(plan);
             }
-            let key = theirs.get(ENCRYPTION_KEY).map_or(&inside.encryption_key, |it| &it.value);
+            let key = theirs.get(ENCRYPTION_KEY).map_or(&key_of_all, |it| &it.value);
             check_encryption(name, key, config.log_encryption_key())?;
             plan.settings = rules.first(&theirs);
             plan.mirror.generation =
-                inside.generations.get(name).map_or(0, |it| it.saturating_add(1));
+                mirrored.get(name).map_or(0, |it| it.mirror.generation.saturating_add(1));
             Ok(plan)
         }));
     }
     Ok(plans)
 }
 
-async fn inside(source: &mut Cluster, names: &[String]) -> Result<Inside, ClientError> {
-    let only = names.first().filter(|_| names.len() == 1).map(String::as_str);
-    let mirrored = client::mirrors::stored(source, only).await?.into_iter();
-    let generations = mirrored.map(|one| (one.topic, one.mirror.generation)).collect();
-    let encryption_key = encryption_key(source).await.unwrap_or_default();
-    Ok(Inside { generations, encryption_key })
-}
-
-/// The description of a topic has `encryption.key` only if that is set on the topic.
+/// The key of all topics at a source of Vltava. Earlier releases describe a topic without it.
 async fn encryption_key(source: &mut Cluster) -> Option<String> {
     let id = source.nodes().next()?.id;
     let resource = DescribeConfigsResource {
@@ -77,7 +59,9 @@ async fn encryption_key(source: &mut Cluster) -> Option<String> {
         ..Default::default()
     };
     let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
-    let mut answer = source.node(id).await.ok()?.ask(&request).await.ok()?;
+    let connection = source.node(id).await.ok()?;
+    identity::is_vltava(&connection).await.ok().filter(|is_own| *is_own)?;
+    let mut answer = connection.ask(&request).await.ok()?;
     answer.results.pop()?.configs.pop()?.value
 }
 

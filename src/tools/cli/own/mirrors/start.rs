@@ -28,19 +28,22 @@ pub(super) async fn start(
     let known: BTreeSet<_> = running(&known, name).map(|one| &one.topic).collect();
     let (skipped, topics): (Vec<_>, Vec<_>) =
         wanted.into_iter().partition(|topic| known.contains(topic));
-    let existing = cluster.metadata(Some(&topics), false).await?.topics.into_iter();
+    let listed = cluster.metadata(Some(&topics), false).await?.topics.into_iter();
     let is_missing = |code: i16| code == ErrorCode::UnknownTopicOrPartition.code();
     let missing: BTreeSet<_> =
-        existing.filter(|it| is_missing(it.error_code)).filter_map(|it| it.name).collect();
+        listed.filter(|it| is_missing(it.error_code)).filter_map(|it| it.name).collect();
+    let existing: Vec<_> = topics.iter().filter(|it| !missing.contains(*it)).cloned().collect();
     let mut cuts = Vec::new();
-    for topic in topics.iter().filter(|topic| !missing.contains(*topic)) {
-        let lost = once_known(cluster, async |it| mirrors::preview(it, name, topic).await).await;
+    for (topic, lost) in
+        once_known(cluster, async |it| many::preview(it, name, &existing).await).await?
+    {
         let lost = lost.map_err(|error| Failure::new(format!("{topic}: {error}")))?;
-        cuts.extend(Cut::all(topic, lost));
+        cuts.extend(Cut::all(&topic, lost));
     }
     let (is_allowed, mut started) = (cuts.is_empty() || options.truncate, Vec::new());
     if is_allowed {
-        started = accepted(topics.clone(), &start_all(cluster, name, &topics, options).await);
+        let starting = async |it: &mut Cluster| Ok(many::start(it, name, &topics, options).await);
+        started = accepted(topics.clone(), &once_known(cluster, starting).await?);
         cuts.retain(|cut| started.binary_search(&cut.topic).is_ok());
         await_leaders(cluster, name, &started).await;
     }
@@ -57,26 +60,6 @@ pub(super) async fn start(
 /// The topics that `link` mirrors now.
 fn running<'a>(all: &'a [Described], link: &str) -> impl Iterator<Item = &'a Described> {
     all.iter().filter(move |one| one.mirror.link == link && one.mirror.phase != Phase::Stopped)
-}
-
-/// Starts the topics, and tries again while the broker may not have heard of a new link yet.
-async fn start_all(
-    cluster: &mut Cluster,
-    link: &str,
-    topics: &[String],
-    options: Start,
-) -> many::Results {
-    let (began, mut results) = (Instant::now(), many::start(cluster, link, topics, options).await);
-    loop {
-        let is_early = |error: &ClientError| error.code() == Some(ErrorCode::ResourceNotFound);
-        let early = results.iter().filter(|(_, result)| result.as_ref().is_err_and(is_early));
-        let early: Vec<_> = early.map(|(topic, _)| topic.clone()).collect();
-        if early.is_empty() || began.elapsed() >= SPREAD_MAX {
-            return results;
-        }
-        tokio::time::sleep(PAUSE).await;
-        results.extend(many::start(cluster, link, &early, options).await);
-    }
 }
 
 /// The names in a list that has no pattern. A dot counts as itself.
@@ -115,14 +98,14 @@ async fn wanted(parsed: &Parsed, link: &Link) -> Result<Vec<String>, Failure> {
 /// Repeats a request while its broker may not have heard of a new link yet.
 async fn once_known<T>(
     cluster: &mut Cluster,
-    ask: impl AsyncFn(&mut Cluster) -> Result<T, ClientError>,
-) -> Result<T, ClientError> {
+    ask: impl AsyncFn(&mut Cluster) -> Result<many::Results<T>, ClientError>,
+) -> Result<many::Results<T>, ClientError> {
     let began = Instant::now();
     loop {
-        let answer = ask(cluster).await;
-        let code = answer.as_ref().err().and_then(|error| error.code());
-        if code != Some(ErrorCode::ResourceNotFound) || began.elapsed() >= SPREAD_MAX {
-            return answer;
+        let results = ask(cluster).await?;
+        let mut codes = results.values().filter_map(|result| result.as_ref().err()?.code());
+        if codes.all(|code| code != ErrorCode::ResourceNotFound) || began.elapsed() >= SPREAD_MAX {
+            return Ok(results);
         }
         tokio::time::sleep(PAUSE).await;
     }
