@@ -20,7 +20,7 @@ use vltava_storage::{encryption, log};
 #[cfg(test)]
 use vltava_testing as testing;
 use vltava_tiered::tiering;
-use vltava_web::{console, gateway};
+use vltava_web::{console, door, gateway};
 
 // Starts and stops a node: its supervision tree, roles, and directories.
 pub mod node;

@@ -1,25 +1,30 @@
 //! The schemas of this broker's registry as one user sees them, for the console and for records over HTTP.
 
+use std::sync::LazyLock;
+
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::api::schemas::{Caller, Registry};
-use crate::blocking::spawn_blocking;
 use crate::catalog::{self, Cache, Catalog, Part, Refusal, Source};
+use crate::http::Job;
 use crate::registry::Request;
 use crate::wire::records::Record;
 
 /// The registry, and the user whose rights count.
 pub(crate) struct Local {
-    registry: Registry,
-    caller: Caller,
+    pub(crate) registry: Registry,
+    pub(crate) caller: Caller,
 }
 
 /// See the module.
 pub(crate) type Schemas = Catalog<Local>;
 
 /// The schemas that `caller` may see.
-pub(crate) fn schemas(registry: &Registry, caller: &Caller, cache: &Cache) -> Schemas {
-    Catalog::new(Local { registry: registry.clone(), caller: caller.clone() }, cache.clone())
+pub(crate) fn schemas(registry: &Registry, caller: &Caller) -> Schemas {
+    // It saves only the parsing, so all users and listeners can share it.
+    static CACHE: LazyLock<Cache> = LazyLock::new(Cache::default);
+    Catalog::new(Local { registry: registry.clone(), caller: caller.clone() }, CACHE.clone())
 }
 
 /// The header with the id of a part's schema, and the part itself unless it is null.
@@ -27,6 +32,33 @@ pub(crate) fn framed<'a>(record: &Record<'a>, part: Part) -> Option<(Option<&'a 
     let data = if part == Part::Key { record.key } else { record.value }?;
     let header = record.headers.filter(|header| header.key == part.header()).last();
     Some((header.and_then(|header| header.value), data))
+}
+
+impl Local {
+    /// Does work within the user's share. It should end when its job is over.
+    pub(crate) async fn work<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Job) -> T + Send + 'static,
+    ) -> Result<T, Refusal> {
+        self.registry.work(&self.caller, work).await.ok_or_else(failed)
+    }
+
+    /// The parts of an answer that `T` has. A tree of a whole list would take many times its size.
+    pub(crate) async fn get_as<T: DeserializeOwned + Send + 'static>(
+        &self,
+        target: &str,
+    ) -> Result<T, Refusal> {
+        let answer =
+            self.registry.call(&self.caller, Request::new("GET", target, Vec::new())).await;
+        if answer.status != 200 {
+            return Err(catalog::answer(answer.status, &answer.body).err().unwrap_or_else(failed));
+        }
+        self.work(move |_| serde_json::from_slice(&answer.body).ok()).await?.ok_or_else(failed)
+    }
+}
+
+fn failed() -> Refusal {
+    Refusal { status: 500, message: "the work on the records has failed".to_owned() }
 }
 
 impl Source for Local {
@@ -41,12 +73,14 @@ impl Source for Local {
         catalog::answer(answer.status, &answer.body)
     }
 
+    fn weight_max(&self) -> usize {
+        self.registry.weight_max()
+    }
+
     async fn compute<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Refusal> {
-        let failed =
-            |_| Refusal { status: 500, message: "the work on the records has failed".to_owned() };
-        spawn_blocking(work).await.map_err(failed)
+        self.work(move |_| work()).await
     }
 }

@@ -4,15 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::client::{ClientError, Cluster};
 use crate::error::ErrorCode;
-use crate::types::{NodeId, TopicPartition};
+use crate::types::{NodeId, PartitionId, TopicPartition};
 use crate::wire::message::Message;
 use crate::wire::messages::consumer_group_describe::ConsumerGroupDescribeRequest;
 use crate::wire::messages::describe_groups::{DescribeGroupsRequest, DescribedGroupMember};
 use crate::wire::messages::list_groups::{ListGroupsRequest, ListedGroup};
 use crate::wire::stored::consumer_protocol::ConsumerProtocolAssignment;
-
-/// The longest name of a topic.
-const TOPIC_BYTES_MAX: usize = 249;
 
 /// The groups of each broker, which is their coordinator.
 pub(crate) async fn listed(
@@ -55,44 +52,61 @@ pub(crate) async fn find(
     all.find(|(_, one)| one.group_id == group).ok_or_else(missing)
 }
 
-/// Asks the coordinator about a group.
+/// Asks the coordinator about a group. Members of the classic protocol get their partitions only `with_partitions`.
 pub(crate) async fn describe(
     cluster: &mut Cluster,
     group: &ListedGroup,
+    with_partitions: bool,
 ) -> Result<Described, ClientError> {
     match &*group.group_type {
         "consumer" => modern(cluster, &group.group_id).await,
-        _ => classic(cluster, &group.group_id).await,
+        _ => classic(cluster, &group.group_id, with_partitions).await,
     }
 }
 
-async fn classic(cluster: &mut Cluster, group: &str) -> Result<Described, ClientError> {
+async fn classic(
+    cluster: &mut Cluster,
+    group: &str,
+    with_partitions: bool,
+) -> Result<Described, ClientError> {
     let request = DescribeGroupsRequest { groups: vec![group.to_owned()], ..Default::default() };
     let answer = cluster.group_coordinator(group).await?.ask(&request).await?;
     let found = answer.groups.into_iter().next();
     let found = found.ok_or_else(missing)?;
     ClientError::check(found.error_code, found.error_message)?;
-    let members = found.members.into_iter().map(classic_member);
+    // A client has written the assignments, so they may name anything, any number of times. Only partitions count that
+    // exist and that the user may describe, each for one member.
+    let mut free = Free::new();
+    if with_partitions && !found.members.is_empty() {
+        for topic in cluster.metadata(None, false).await?.topics {
+            let partitions = topic.partitions.iter().map(|one| one.partition_index).collect();
+            free.insert(topic.name.unwrap_or_default(), partitions);
+        }
+    }
+    let members = found.members.into_iter().map(|member| classic_member(member, &mut free));
     Ok((found.group_state, found.protocol_data, members.collect()))
 }
 
-fn classic_member(member: DescribedGroupMember) -> Member {
+/// The partitions of each topic that no member has yet.
+type Free = BTreeMap<String, BTreeSet<PartitionId>>;
+
+fn classic_member(member: DescribedGroupMember, free: &mut Free) -> Member {
     // Members of other protocols than the consumers' have assignments that only they can read.
     let assigned = ConsumerProtocolAssignment::decode_versioned(member.member_assignment);
     let assigned = assigned.map(|(assignment, _)| assignment.assigned_partitions);
-    // A client has written these names, and each partition gets a copy.
-    let topics = assigned.unwrap_or_default().into_iter();
-    let each = topics.filter(|topic| topic.topic.len() <= TOPIC_BYTES_MAX).flat_map(|topic| {
-        let name = topic.topic;
-        topic.partitions.into_iter().map(move |one| TopicPartition::new(name.clone(), one))
-    });
+    let mut partitions = BTreeSet::new();
+    for topic in assigned.unwrap_or_default() {
+        let Some(free) = free.get_mut(&topic.topic) else { continue };
+        let own = topic.partitions.iter().filter(|one| free.remove(one));
+        partitions.extend(own.map(|one| TopicPartition::new(&topic.topic, *one)));
+    }
     Member {
         id: member.member_id,
         client: member.client_id,
         host: member.client_host,
         instance: member.group_instance_id,
         is_classic: true,
-        partitions: each.collect(),
+        partitions,
     }
 }
 

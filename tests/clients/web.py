@@ -18,12 +18,12 @@ class Answer(NamedTuple):
 class Web:
     """The listener of a schema registry, as one user reaches it."""
 
-    def __init__(self, port: int, user: str = "") -> None:
-        self.port, self.url = port, f"http://127.0.0.1:{port}"
+    def __init__(self, port: int, user: str = "", source: str = "127.0.0.1") -> None:
+        self.port, self.url, self.source = port, f"http://127.0.0.1:{port}", source
         self.login = {"Authorization": f"Basic {base64.b64encode(user.encode()).decode()}"} if user else {}
 
-    def connect(self) -> http.client.HTTPConnection:
-        return http.client.HTTPConnection("127.0.0.1", self.port, timeout=60)
+    def connect(self, seconds: float = 60) -> http.client.HTTPConnection:
+        return http.client.HTTPConnection("127.0.0.1", self.port, timeout=seconds, source_address=(self.source, 0))
 
     def call(self, method: str, path: str, body: Any = None, form: str = "", **headers: str) -> Answer:
         """Sends bytes as they are, and other bodies as JSON. `form` is one of version 2, such as `avro`."""

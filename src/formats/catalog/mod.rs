@@ -21,16 +21,16 @@ use std::sync::{Arc, Mutex, PoisonError};
 use serde_json::Value;
 
 use crate::schema::framing::{KEY_HEADER, SchemaId, VALUE_HEADER};
-use crate::schema::{Format, Reference, Schema, SchemaError, Strictness};
+use crate::schema::{Format, Reference, Schema, SchemaError, Strictness, weight};
 pub use readers::{Decoded, Readers, Style, id_text};
 pub use writer::{Choice, Naming, Writer};
 
 /// How many references a schema may have, those of its references included, and the size of all their texts.
 const REFERENCES_MAX: usize = 1_000;
 const REFERENCED_BYTES_MAX: usize = 16 << 20;
-/// How many parsed schemas a cache keeps, and the size of all their texts.
+/// How many parsed schemas a cache keeps, and their weight together.
 const CACHED_MAX: usize = 512;
-const CACHED_BYTES_MAX: usize = 4 << 20;
+const CACHED_BYTES_MAX: usize = 48 << 20;
 /// The memory that they may take on top of that while they are used.
 const GROWN_BYTES_MAX: usize = 32 << 20;
 /// The memory of schemas at which a call uses those that it has, before it fetches more. A key and a value with
@@ -46,6 +46,11 @@ pub trait Source {
         target: &str,
         body: Option<&Value>,
     ) -> impl Future<Output = Result<Value, Refusal>>;
+
+    /// The memory that one schema with its references may take when it is parsed.
+    fn weight_max(&self) -> usize {
+        usize::MAX
+    }
 
     /// Does work that may take long, where it delays nobody.
     fn compute<T: Send + 'static>(
@@ -169,9 +174,9 @@ struct Texts {
 }
 
 impl Texts {
-    fn size(&self) -> usize {
-        let references = self.references.iter().map(|(name, text)| name.len() + text.len());
-        self.text.len() + references.sum::<usize>()
+    fn weight(&self) -> usize {
+        let references = self.references.iter().map(|(name, text)| name.len() + weight(text));
+        weight(&self.text) + references.sum::<usize>()
     }
 
     fn parse(&self) -> Result<Schema, SchemaError> {
@@ -183,24 +188,25 @@ impl Texts {
 
 /// Parsed schemas by their texts, not by their ids: an id may be given anew after a hard deletion. Clones share them.
 #[derive(Clone, Default)]
-pub struct Cache(Arc<Mutex<HashMap<Texts, Arc<Schema>>>>);
+pub struct Cache(Arc<Mutex<HashMap<Texts, (Arc<Schema>, usize)>>>);
 
 impl Cache {
     fn get(&self, texts: &Texts) -> Option<Arc<Schema>> {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if known.values().map(|schema| schema.grown_bytes()).sum::<usize>() > GROWN_BYTES_MAX {
+        if known.values().map(|(schema, _)| schema.grown_bytes()).sum::<usize>() > GROWN_BYTES_MAX {
             known.clear();
         }
-        known.get(texts).cloned()
+        known.get(texts).map(|(schema, _)| schema.clone())
     }
 
     fn insert(&self, texts: Texts, schema: Arc<Schema>) {
+        let weight = texts.weight();
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let bytes: usize = known.keys().map(Texts::size).sum();
-        if known.len() >= CACHED_MAX || bytes + texts.size() > CACHED_BYTES_MAX {
+        let bytes: usize = known.values().map(|(_, weight)| weight).sum();
+        if known.len() >= CACHED_MAX || bytes + weight > CACHED_BYTES_MAX {
             known.clear();
         }
-        known.insert(texts, schema);
+        known.insert(texts, (schema, weight));
     }
 }
 
@@ -266,6 +272,11 @@ impl<S: Source> Catalog<S> {
         };
         if let Some(schema) = self.cache.get(&texts) {
             return Ok(schema);
+        }
+        if texts.weight() > self.source.weight_max() {
+            return Err(Refusal::invalid(
+                "the schema with its references would take too much memory",
+            ));
         }
         let (parsed, texts) = self.source.compute(move || (texts.parse(), texts)).await?;
         let schema = Arc::new(parsed?);

@@ -24,6 +24,7 @@ mod record_names;
 mod spelling;
 #[cfg(test)]
 mod tests;
+mod weight;
 
 use std::fmt;
 
@@ -37,6 +38,7 @@ pub use record_names::RecordNames;
 pub use spelling::JsonText;
 use spelling::Rounded;
 pub(crate) use spelling::indented;
+pub use weight::{Quoting, values_in, weight};
 
 /// The language of a schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]

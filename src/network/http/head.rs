@@ -1,7 +1,5 @@
 //! The head of a request that a server has received, and the name by which it was asked. Pure.
 
-use std::net::IpAddr;
-
 use crate::types::split_authority;
 
 /// The head of a request.
@@ -64,51 +62,11 @@ impl Head {
     pub fn origin(&self) -> Option<&str> {
         Some(bare(self.header("Origin")?.split_once("://")?.1))
     }
-
-    /// Whether a name is one that no stranger controls: an address, `localhost`, or one of `names`. By a name of its
-    /// own that leads here (DNS rebinding), a foreign page could read the answers.
-    pub fn is_own_name(name: &str, names: &[String]) -> bool {
-        name.parse::<IpAddr>().is_ok()
-            || name.eq_ignore_ascii_case("localhost")
-            || names.iter().any(|known| known.eq_ignore_ascii_case(name))
-    }
-
-    /// Whether the name in `Host` is such a one.
-    pub fn has_own_host(&self, names: &[String]) -> bool {
-        Self::is_own_name(self.host(), names)
-    }
 }
 
 fn bare(host: &str) -> &str {
     match split_authority(host) {
         (_, Some(port)) if !port.bytes().all(|digit| digit.is_ascii_digit()) => host,
         (name, _) => name,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_names_that_no_stranger_controls_lead_here() {
-        let names = ["console.example.org".to_owned()];
-        let passes =
-            |host: &str| Head::new("GET", "/").with(&[("host", host)]).has_own_host(&names);
-        for ours in [
-            "127.0.0.1:8080",
-            "[::1]:8080",
-            "[::1]",
-            "10.0.0.7",
-            "localhost",
-            "LocalHost:1",
-            "Console.example.org:8080",
-        ] {
-            assert!(passes(ours), "{ours}");
-        }
-        for foreign in ["", "evil.example:8080", "localhost.evil.example", "127.0.0.1.evil.example"]
-        {
-            assert!(!passes(foreign), "{foreign}");
-        }
     }
 }

@@ -11,7 +11,10 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 
-use super::{Limits, Stream};
+use super::{Held, Limits, Stream};
+
+/// The most bytes of one read. hyper doubles its buffer whenever a read fills it, and that begins at 8 KiB.
+const READ_BYTES: usize = 8_000;
 
 enum Phase {
     /// Between two requests, since this time.
@@ -32,6 +35,8 @@ pub(super) struct Pace {
     stall_max: Duration,
     /// The time since which it takes nothing.
     stalled: Option<Instant>,
+    /// The bytes of the head that arrives.
+    head_bytes: usize,
 }
 
 impl Pace {
@@ -39,7 +44,7 @@ impl Pace {
         let now = Instant::now();
         let phase =
             if limits.idle_max.is_some() { Phase::Idle(now) } else { Phase::Head(now, now) };
-        Self { limits, phase, stall_max: limits.piece_max, stalled: None }
+        Self { limits, phase, stall_max: limits.piece_max, stalled: None, head_bytes: 0 }
     }
 
     /// The time at which the connection is given up, unless something happens before.
@@ -60,7 +65,7 @@ impl Pace {
     }
 
     pub(super) const fn handle(&mut self) {
-        self.phase = Phase::Handling;
+        (self.phase, self.head_bytes) = (Phase::Handling, 0);
     }
 
     pub(super) fn send(&mut self, deadline: Instant, patience: Duration) {
@@ -75,13 +80,14 @@ impl Pace {
         }
     }
 
-    fn received(&mut self) {
+    fn received(&mut self, bytes: usize) {
         let now = Instant::now();
         match self.phase {
             Phase::Idle(_) => self.phase = Phase::Head(now, now),
             Phase::Head(first, _) => self.phase = Phase::Head(first, now),
-            Phase::Handling | Phase::Sending { .. } => {}
+            Phase::Handling | Phase::Sending { .. } => return,
         }
+        self.head_bytes += bytes;
     }
 
     fn flushed(&mut self) {
@@ -127,6 +133,8 @@ impl Peer {
 pub(super) struct Paced {
     pub(super) peer: Peer,
     pub(super) pace: Arc<Mutex<Pace>>,
+    /// The place of a connection whose buffer has grown for a long head.
+    pub(super) long_head: Held,
 }
 
 impl Paced {
@@ -139,23 +147,26 @@ impl Paced {
 
 impl AsyncRead for Paced {
     fn poll_read(
-        self: Pin<&mut Self>,
+        mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         room: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let before = room.filled().len();
-        let mut socket = self.peer.0.lock();
-        let read = match socket.ahead.take_if(|_| room.remaining() > 0) {
-            Some(byte) => {
-                room.put_slice(&[byte]);
-                Poll::Ready(Ok(()))
-            }
-            None => Pin::new(&mut socket.stream).poll_read(cx, room),
-        };
-        if room.filled().len() > before {
-            self.pace.lock().received();
+        let is_long = self.pace.lock().head_bytes >= READ_BYTES;
+        if is_long && !self.long_head.try_grow_to(1) {
+            return Poll::Ready(Err(io::Error::other("too many connections have long heads")));
         }
-        read
+        let mut part = ReadBuf::new(room.initialize_unfilled_to(room.remaining().min(READ_BYTES)));
+        let mut socket = self.peer.0.lock();
+        match socket.ahead.take_if(|_| part.remaining() > 0) {
+            Some(byte) => part.put_slice(&[byte]),
+            None => ready!(Pin::new(&mut socket.stream).poll_read(cx, &mut part))?,
+        }
+        let bytes = part.filled().len();
+        room.advance(bytes);
+        if bytes > 0 {
+            self.pace.lock().received(bytes);
+        }
+        Poll::Ready(Ok(()))
     }
 }
 

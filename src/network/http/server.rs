@@ -7,17 +7,16 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http_body_util::BodyExt as _;
-use hyper::body::{Body as _, Frame, Incoming, SizeHint};
+use hyper::body::{Frame, Incoming, SizeHint};
 use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::pace::{Pace, Paced, Peer};
-use super::{Head, Stream, explain};
+use super::{Head, Held, Pool, Stream, Upload, explain};
 
 /// A body leaves in pieces of this size.
 const PIECE_BYTES: usize = 64 * 1024;
@@ -37,56 +36,6 @@ pub struct Limits {
 
 /// Answers a request. It limits its own time.
 pub type Handler<'a> = dyn Fn(Head, Upload) -> Pin<Box<dyn Future<Output = Reply> + 'a>> + 'a;
-
-/// The body of a request, which has not been read yet.
-pub struct Upload {
-    incoming: Incoming,
-    piece_max: Duration,
-    peer: Peer,
-}
-
-/// The reason why the body of a request was not read.
-#[derive(Debug, PartialEq, Eq)]
-pub enum Unread {
-    /// It is longer than allowed.
-    TooLong,
-    /// The peer is too slow.
-    TooSlow,
-    /// The peer is gone, or has sent something else than HTTP.
-    Broken,
-}
-
-impl Upload {
-    /// The sender, to notice that it goes while its answer is made.
-    pub fn peer(&self) -> Peer {
-        self.peer.clone()
-    }
-
-    /// The next piece of the body, or none at its end. The caller limits the time and the size.
-    pub async fn piece(&mut self) -> Result<Option<Bytes>, Unread> {
-        let Some(frame) = self.incoming.frame().await else { return Ok(None) };
-        Ok(Some(frame.map_err(|_| Unread::Broken)?.into_data().unwrap_or_default()))
-    }
-
-    /// The whole body, if it has at most `bytes_max` and arrives within `time_max`.
-    pub async fn read(mut self, bytes_max: usize, time_max: Duration) -> Result<Vec<u8>, Unread> {
-        if self.incoming.size_hint().lower() > bytes_max as u64 {
-            return Err(Unread::TooLong);
-        }
-        let reading = async {
-            let mut body = Vec::new();
-            loop {
-                let piece = timeout(self.piece_max, self.piece()).await;
-                let Some(piece) = piece.map_err(|_| Unread::TooSlow)?? else { return Ok(body) };
-                if body.len() + piece.len() > bytes_max {
-                    return Err(Unread::TooLong);
-                }
-                body.extend_from_slice(&piece);
-            }
-        };
-        timeout(time_max, reading).await.unwrap_or(Err(Unread::TooSlow))
-    }
-}
 
 /// A response. To a HEAD it goes without its body.
 pub struct Reply {
@@ -209,9 +158,20 @@ pub async fn serve(
     limits: Limits,
     handler: &Handler<'_>,
 ) -> Result<(), String> {
+    serve_within(stream, limits, Pool::new(1, 1).empty(""), handler).await
+}
+
+/// The same, where a long head needs one place of `long_head`.
+pub(super) async fn serve_within(
+    stream: Box<dyn Stream>,
+    limits: Limits,
+    long_head: Held,
+    handler: &Handler<'_>,
+) -> Result<(), String> {
     let pace = Arc::new(Mutex::new(Pace::new(limits)));
     let peer = Peer::new(stream);
-    let stream: Box<dyn Stream> = Box::new(Paced { peer: peer.clone(), pace: pace.clone() });
+    let stream: Box<dyn Stream> =
+        Box::new(Paced { peer: peer.clone(), pace: pace.clone(), long_head });
     let service = service_fn(|request| respond(request, limits, handler, &pace, &peer));
     let mut builder = Builder::new();
     // A peer may close its side after the request, as `nc` does.
@@ -247,7 +207,8 @@ async fn respond(
         // The cookies of other programs on this host need not be ASCII.
         head = head.with(&[(name.as_str(), &*String::from_utf8_lossy(value.as_bytes()))]);
     }
-    let upload = Upload { incoming, piece_max: limits.piece_max, peer: peer.clone() };
+    drop(parts);
+    let upload = Upload::new(&head, incoming, limits.piece_max, peer.clone());
     let reply = handler(head, upload).await;
     pace.lock().send(reply.deadline, reply.patience);
     let mut response = hyper::Response::builder().status(reply.status);

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use super::content::{Content, Version};
 use super::fault::Fault;
 use super::parsing::{Draft, parse_stored};
+use super::scope::Scope;
 use super::settings::Settings;
-use super::state::State;
 use crate::schema::{Policy, Reader};
 
 /// The property that lists the fields which no version may have.
@@ -17,7 +17,7 @@ const QUOTED_MAX: usize = 10 * 1024;
 
 /// The reasons why `draft` cannot follow `earlier`, which are oldest first. None if it can.
 pub(super) fn objections(
-    state: &State,
+    scope: Scope<'_>,
     settings: &Settings,
     draft: &Draft,
     earlier: &[&Arc<Version>],
@@ -39,7 +39,7 @@ pub(super) fn objections(
         group.is_none_or(|name| version.content.property(name) == draft.content.property(name))
     };
     for version in earlier.iter().rev().filter(|version| is_in_group(version)).take(count) {
-        let differences = compare(state, settings, draft, version)?;
+        let differences = compare(scope, settings, draft, version)?;
         if !differences.is_empty() {
             found.extend(differences);
             break;
@@ -52,7 +52,7 @@ pub(super) fn objections(
 }
 
 fn compare(
-    state: &State,
+    scope: Scope<'_>,
     settings: &Settings,
     draft: &Draft,
     version: &Version,
@@ -60,7 +60,7 @@ fn compare(
     if version.content.kind != draft.content.kind {
         return Ok(vec!["Incompatible because of different schema type".to_owned()]);
     }
-    let old = parse_stored(state, version).map_err(|fault| {
+    let old = parse_stored(scope, version).map_err(|fault| {
         let (number, why) = (version.number, fault.message);
         Fault::new(fault.code, format!("The stored version {number} cannot be compared. {why}"))
     })?;

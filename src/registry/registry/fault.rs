@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 
+use super::routes::Need;
 use crate::schema::{ErrorKind, SchemaError};
 
 /// The refusal of a request.
@@ -12,12 +13,24 @@ pub(super) struct Fault {
 }
 
 impl Fault {
+    pub(super) const DENIED: u32 = 40301;
+
     pub(super) fn new(code: u32, message: impl Into<String>) -> Self {
         Self { code, message: message.into() }
     }
 
     pub(super) fn malformed(why: impl Into<String>) -> Self {
         Self::new(400, why)
+    }
+
+    pub(super) fn denied(need: Need, thing: &str) -> Self {
+        Self::new(Self::DENIED, format!("User is denied operation {need:?} on {thing}"))
+    }
+
+    pub(super) fn cut_short() -> Self {
+        let why =
+            "The request takes too long: ask for fewer schemas, or compare with fewer versions";
+        Self::new(50002, why)
     }
 
     pub(super) fn no_subject(subject: &str) -> Self {

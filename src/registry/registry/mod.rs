@@ -6,8 +6,8 @@
 //! ```
 //!
 //! Read `content` and `records`, then `state`. `routes` has the table of requests, and a file for each kind. They share
-//! `names` (contexts), `settings` (levels and modes), `contract` (metadata and rules), `parsing` (references) and
-//! `compatibility`. The broker's side is `api::schemas`.
+//! `names` (contexts), `settings` (levels and modes), `contract` (metadata and rules), `parsing` (references),
+//! `scope` (rights and budget) and `compatibility`. The broker's side is `api::schemas`.
 //!
 //! # Invariants
 //!
@@ -16,6 +16,8 @@
 //! - An id is never given twice in a context, not even after a hard deletion, a compaction and a restart.
 //! - Compaction compares the bytes of keys. So a deletion writes a tombstone for each spelling of its key.
 //! - A permission is checked before an answer tells whether a subject exists.
+//! - An answer that is made of a schema needs the permission for all of its references, at every depth.
+//! - A request asks before each step of long work. One that is cut short has no records.
 
 mod compatibility;
 mod content;
@@ -27,6 +29,7 @@ mod parsing;
 mod records;
 mod request;
 mod routes;
+mod scope;
 mod settings;
 mod state;
 #[cfg(test)]

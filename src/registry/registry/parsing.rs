@@ -1,14 +1,14 @@
 //! Parses a schema with its references, and recognises a schema among stored versions.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use md5::{Digest, Md5};
 
 use super::content::{Content, Hash, Prints, Version};
 use super::contract::VERSION_PROPERTY;
 use super::fault::Fault;
-use super::state::State;
+use super::scope::Scope;
 use crate::schema::{self, Format, Schema, Strictness, TEXT_BYTES_MAX};
 
 /// The longest chain of references.
@@ -19,7 +19,7 @@ const REFERENCED_BYTES_MAX: usize = 16 * TEXT_BYTES_MAX;
 
 /// The search for the texts that a schema needs.
 struct Search<'a> {
-    state: &'a State,
+    scope: Scope<'a>,
     with_deleted: bool,
     /// The versions on the way to the current one.
     chain: Vec<&'a Version>,
@@ -33,7 +33,9 @@ impl<'a> Search<'a> {
     fn visit(&mut self, referrer: &str, content: &'a Content) -> Result<(), Fault> {
         for reference in &content.references {
             let (subject, number) = (reference.subject_from(referrer), reference.version);
-            let Some(version) = self.state.version(&subject, number, self.with_deleted) else {
+            self.scope.check_readable(&subject)?;
+            let Some(version) = self.scope.state.version(&subject, number, self.with_deleted)
+            else {
                 return Err(Fault::invalid_schema(format!(
                     "No schema reference found for subject \"{subject}\" and version {number}"
                 )));
@@ -75,7 +77,7 @@ impl<'a> Search<'a> {
 
 /// Parses a schema of `subject`. A new one cannot refer to deleted versions.
 fn parse(
-    state: &State,
+    scope: Scope<'_>,
     subject: &str,
     content: &Content,
     (strictness, is_new): (Strictness, bool),
@@ -86,23 +88,38 @@ fn parse(
             format!("Invalid schema type {}: use AVRO, PROTOBUF or JSON", content.kind),
         )
     })?;
-    let (chain, names, found) = Default::default();
-    let mut search = Search { state, with_deleted: !is_new, chain, names, found, bytes: 0 };
-    search.visit(subject, content)?;
-    Ok(Schema::parse(format, &content.text, &search.found, strictness)?)
+    let found = references(scope, subject, content, is_new)?;
+    let texts = found.iter().map(|reference| reference.text).chain([&*content.text]);
+    let weight = texts.map(schema::weight).sum();
+    scope.check_weight(weight)?;
+    scope.spend(weight)?;
+    Ok(Schema::parse(format, &content.text, &found, strictness)?)
 }
 
-pub(super) fn parse_stored(state: &State, version: &Version) -> Result<Schema, Fault> {
-    parse(state, &version.subject, &version.content, (Strictness::Lenient, false))
+/// The texts that a schema of `subject` needs, if the sender may read all of them.
+fn references<'a>(
+    scope: Scope<'a>,
+    subject: &str,
+    content: &'a Content,
+    is_new: bool,
+) -> Result<Vec<schema::Reference<'a>>, Fault> {
+    let (chain, names, found) = Default::default();
+    let mut search = Search { scope, with_deleted: !is_new, chain, names, found, bytes: 0 };
+    search.visit(subject, content)?;
+    Ok(search.found)
+}
+
+pub(super) fn parse_stored(scope: Scope<'_>, version: &Version) -> Result<Schema, Fault> {
+    parse(scope, &version.subject, &version.content, (Strictness::Lenient, false))
 }
 
 fn hash(text: &str) -> Hash {
     Md5::digest(text).into()
 }
 
-fn prints(state: &State, version: &Version) -> Option<Prints> {
-    *version.prints.get_or_init(|| {
-        let schema = parse_stored(state, version).ok()?;
+fn prints(scope: Scope<'_>, version: &Version) -> Option<Prints> {
+    kept(scope, &version.prints, || {
+        let schema = parse_stored(scope.hidden(), version).ok()?;
         let canonical = hash(schema.canonical());
         let resolved =
             match schema.format() == Format::Avro && !version.content.references.is_empty() {
@@ -113,9 +130,23 @@ fn prints(state: &State, version: &Version) -> Option<Prints> {
     })
 }
 
-fn descriptor_print(state: &State, version: &Version) -> Option<Hash> {
-    let print = || Some(hash(&parse_stored(state, version).ok()?.normalized_descriptor()?));
-    *version.descriptor_print.get_or_init(print)
+fn descriptor_print(scope: Scope<'_>, version: &Version) -> Option<Hash> {
+    let print =
+        || Some(hash(&parse_stored(scope.hidden(), version).ok()?.normalized_descriptor()?));
+    kept(scope, &version.descriptor_print, print)
+}
+
+/// The value in `place`, which `make` makes at the first need. Work that was cut short says nothing about a schema.
+fn kept<T: Copy>(
+    scope: Scope<'_>,
+    place: &OnceLock<Option<T>>,
+    make: impl FnOnce() -> Option<T>,
+) -> Option<T> {
+    if place.get().is_some() || scope.is_cut_short() {
+        return *place.get()?;
+    }
+    let made = make();
+    if made.is_none() && scope.is_cut_short() { None } else { *place.get_or_init(|| made) }
 }
 
 /// The treatment of a schema that a request has sent.
@@ -137,7 +168,7 @@ pub(super) struct Draft {
 
 impl Draft {
     pub(super) fn new(
-        state: &State,
+        scope: Scope<'_>,
         subject: &str,
         mut content: Content,
         terms: Terms,
@@ -150,9 +181,10 @@ impl Draft {
             let why = format!("it has {bytes} bytes, and must have fewer than {TEXT_BYTES_MAX}");
             return Err(Fault::too_large(why));
         }
-        let schema = parse(state, subject, &content, (terms.strictness, terms.is_new))?;
+        let schema = parse(scope, subject, &content, (terms.strictness, terms.is_new))?;
         for reference in &mut content.references {
-            let meant = state.version(&reference.subject_from(subject), reference.version, true);
+            let meant =
+                scope.state.version(&reference.subject_from(subject), reference.version, true);
             reference.version = meant.map_or(reference.version, |version| version.number);
         }
         if terms.normalizes {
@@ -177,7 +209,7 @@ impl Draft {
     /// The first of `versions` that is this schema. Stored schemas are parsed only if none has the very same text.
     pub(super) fn find<'a>(
         &self,
-        state: &State,
+        scope: Scope<'_>,
         versions: &[&'a Arc<Version>],
     ) -> Option<&'a Arc<Version>> {
         let sent = &self.content;
@@ -191,9 +223,11 @@ impl Draft {
         let text = hash(&sent.text);
         same.or_else(former).or_else(|| {
             alike().find(|version| match has_references(version) {
-                true => prints(state, version).is_some_and(|it| it.canonical == text),
+                true => prints(scope, version).is_some_and(|it| it.canonical == text),
                 false if sent.references.is_empty() && self.schema.format() == Format::Avro => {
-                    prints(state, version).is_some_and(|it| it.resolved == text)
+                    // A match would confirm a guess of the references.
+                    prints(scope, version).is_some_and(|it| it.resolved == text)
+                        && references(scope, &version.subject, &version.content, false).is_ok()
                 }
                 false => false,
             })
@@ -204,7 +238,7 @@ impl Draft {
     /// descriptor also finds a text with options that the registry does not keep of descriptors.
     pub(super) fn find_normalized<'a>(
         &self,
-        state: &State,
+        scope: Scope<'_>,
         versions: &[&'a Arc<Version>],
     ) -> Option<&'a Arc<Version>> {
         let references: BTreeSet<_> = self.content.references.iter().collect();
@@ -216,7 +250,7 @@ impl Draft {
         };
         let with_text = |text: String| {
             let text = hash(&text);
-            alike().find(|version| prints(state, version).is_some_and(|it| it.normalized == text))
+            alike().find(|version| prints(scope, version).is_some_and(|it| it.normalized == text))
         };
         let found = with_text(self.schema.normalized());
         if found.is_some() || !self.schema.is_descriptor() {
@@ -224,7 +258,7 @@ impl Draft {
         }
         self.schema.former_text(true).and_then(with_text).or_else(|| {
             let print = hash(&self.schema.normalized_descriptor()?);
-            alike().find(|version| descriptor_print(state, version) == Some(print))
+            alike().find(|version| descriptor_print(scope, version) == Some(print))
         })
     }
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use super::content::{Version, show_guid};
 use super::names;
 use super::parsing::parse_stored;
+use super::scope::Scope;
 use super::state::State;
 use crate::schema::framing::{self, Frame, KEY_HEADER, SchemaId, VALUE_HEADER};
 
@@ -39,7 +40,7 @@ impl Unparsed {
     pub fn parse(&self, state: &State) {
         for version in self.0.values() {
             version.record_names.get_or_init(|| {
-                Some(state.shared(parse_stored(state, version).ok()?.record_names()))
+                Some(state.shared(parse_stored(Scope::whole(state), version).ok()?.record_names()))
             });
         }
     }

@@ -9,18 +9,18 @@
 //! node, so that no foreign page can read the answers.
 
 use std::pin::Pin;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use actix::fut::{ActorFutureExt, wrap_future};
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler};
 use serde_json::json;
-use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
 use crate::clock::Clock;
-use crate::http::{self, Body, Head, Limits, Reply};
+use crate::http::{Body, Head, Limits, Listener, Reply, Service, Upload, Visit};
 use crate::metrics::Metrics;
 use crate::supervision::{DeathWatch, StatusTree, Stop};
 
@@ -36,9 +36,7 @@ const SCRAPE_TIMEOUT_MAX: Duration = Duration::from_secs(60 * 60);
 /// How long a scraper may be here after its request, unless it says that it waits longer: a place must become free
 /// again.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10 * 60);
-/// How long to wait after a connection could not be accepted.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// How many connections there are at once; more wait.
+/// How many connections there are at once. Then silent ones give way, or more wait.
 const CONNECTIONS_MAX: usize = 128;
 /// How many scrapers are served at once; more wait. Questions about the node's health never do: who gets no answer
 /// restarts the node.
@@ -128,37 +126,38 @@ impl Handler<Stop> for MetricsActor {
 }
 
 async fn accept(spec: MetricsSpec) -> std::io::Result<()> {
-    let listener = tokio::net::TcpListener::from_std(spec.socket.try_clone()?)?;
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    let scrapers = Arc::new(Scrapers {
+    let listener = Listener {
+        name: "metrics",
+        socket: spec.socket.clone(),
+        tls: None,
+        connections_max: CONNECTIONS_MAX,
+        // Scrapers and health checks may all come through one proxy.
+        per_address_max: CONNECTIONS_MAX,
+        limits: LIMITS,
+    };
+    let scrapers = Scrapers {
         here: Arc::new(Semaphore::new(SCRAPERS_HERE_MAX)),
         served: Arc::new(Semaphore::new(SCRAPERS_MAX)),
-    });
-    loop {
-        let Ok(place) = places.clone().acquire_owned().await else { return Ok(()) };
-        let (stream, peer) = match listener.accept().await {
-            Ok(accepted) => accepted,
-            // One scraper's trouble, or the node has no file to spare: neither is for good.
-            Err(error) => {
-                tracing::warn!(%error, "a scraper could not be accepted");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
-                continue;
-            }
-        };
-        let (spec, scrapers) = (spec.clone(), scrapers.clone());
-        actix_rt::spawn(async move {
-            let _place = place;
-            if let Err(error) = serve(stream, &spec, &scrapers).await {
-                tracing::info!(%peer, %error, "a scraper did not get the whole response");
-            }
-        });
-    }
+    };
+    listener.run(Rc::new(Endpoint { spec, scrapers })).await
 }
 
-async fn serve(stream: TcpStream, spec: &MetricsSpec, scrapers: &Scrapers) -> Result<(), String> {
-    // The body must not wait until the head has been acknowledged.
-    stream.set_nodelay(true).map_err(|error| error.to_string())?;
-    http::serve(Box::new(stream), LIMITS, &|head, _| Box::pin(reply(head, spec, scrapers))).await
+struct Endpoint {
+    spec: MetricsSpec,
+    scrapers: Scrapers,
+}
+
+impl Service for Endpoint {
+    fn answer<'a>(
+        &'a self,
+        head: Head,
+        _: Upload,
+        visit: &'a Visit,
+    ) -> Pin<Box<dyn Future<Output = Reply> + 'a>> {
+        // Only connections that have asked nothing give way.
+        visit.has_user.set(true);
+        Box::pin(reply(head, &self.spec, &self.scrapers))
+    }
 }
 
 async fn reply(head: Head, spec: &MetricsSpec, scrapers: &Scrapers) -> Reply {
@@ -187,12 +186,6 @@ async fn reply(head: Head, spec: &MetricsSpec, scrapers: &Scrapers) -> Reply {
 fn scrape_timeout(head: &Head) -> Option<Duration> {
     let seconds = head.header("X-Prometheus-Scrape-Timeout-Seconds")?.parse().ok()?;
     Duration::try_from_secs_f64(seconds).ok().map(|given| given.min(SCRAPE_TIMEOUT_MAX))
-}
-
-/// Whether a browser has sent it. No page can leave out all of these headers.
-fn is_from_browser(head: &Head) -> bool {
-    let names = ["Accept-Language", "Sec-Fetch-Site", "Origin", "Referer"];
-    names.into_iter().any(|name| head.header(name).is_some())
 }
 
 /// Whether a person reads the answer: a browser, or a request for plain text.
@@ -224,7 +217,7 @@ impl Answer {
 }
 
 async fn respond(head: &Head, spec: &MetricsSpec) -> Answer {
-    if is_from_browser(head) && !head.has_own_host(&spec.host_names) {
+    if head.is_by_foreign_name(&spec.host_names) {
         let text = "this is no known name of the node: use its address, or add the name to console.host.names\n";
         return Answer::text(403, text);
     }
@@ -280,6 +273,7 @@ async fn status(tree: &StatusTree, is_text: bool) -> Answer {
 #[cfg(test)]
 mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpStream;
     use tokio::time::timeout;
 
     use super::*;

@@ -1,16 +1,14 @@
-//! The console of this node: its socket, its certificate, and its way to the broker's listener.
+//! The console of this node: its socket, its certificate, and the listener whose users it has.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use parking_lot::Mutex;
-
-use super::binding::{Bound, bind_http};
+use super::binding::bind_http;
 use super::parts::NodeParts;
-use super::wiring::advertised;
 use crate::config::Config;
-use crate::console::actor::{ConsoleActor, ConsoleSpec, Node};
 use crate::console::gate::{self, Gate};
+use crate::console::serve_console;
+use crate::door::actor::DoorActor;
 use crate::error::Error;
 use crate::supervision::{Child, Handle};
 use crate::tls;
@@ -20,29 +18,25 @@ use crate::types::host_port;
 pub(super) struct Console {
     socket: Arc<std::net::TcpListener>,
     tls: Option<Arc<tls::Server>>,
-    gate: Arc<Gate>,
+    gate: Gate,
 }
 
 impl Console {
     /// Binds `console.listener`, if it is set.
-    pub(super) fn prepare(
-        config: &Config,
-        bound: &Mutex<Vec<Bound>>,
-    ) -> Result<Option<Self>, Error> {
+    pub(super) fn prepare(config: &Config) -> Result<Option<Self>, Error> {
         let Some(socket) = bind_http("console.listener", config.console_listener(), config)? else {
             return Ok(None);
         };
-        let (gate, tls) = Self::protect(config, bound, socket.local_addr()?)?;
-        Ok(Some(Self { socket, tls: tls.map(Arc::new), gate: Arc::new(gate) }))
+        let (gate, tls) = Self::protect(config, socket.local_addr()?)?;
+        Ok(Some(Self { socket, tls: tls.map(Arc::new), gate }))
     }
 
     /// The gate and the certificate of a console at `address`.
     pub(super) fn protect(
         config: &Config,
-        bound: &Mutex<Vec<Bound>>,
         address: SocketAddr,
     ) -> Result<(Gate, Option<tls::Server>), Error> {
-        let gate = gate_of(config, bound).map_err(Error::Config)?;
+        let gate = Gate::new(config, gate::listener(config).map_err(Error::Config)?);
         let setting = |key: &str| match key {
             // Browsers show a certificate only where this is asked for the console itself.
             "ssl.client.auth" => config.only_of_listener("console", key),
@@ -72,37 +66,14 @@ impl Console {
     pub(super) fn child(&self, parts: &NodeParts, name: &str) -> Child {
         let own_host = parts.config.console_listener().map(|(host, _)| host.to_owned());
         let named = parts.config.console_host_names().iter().cloned();
-        let node = Node {
-            id: parts.config.node_id(),
-            status: parts.status.clone(),
-            clock: parts.clock.clone(),
-            registry: Some(parts.registry()),
-        };
-        let spec = ConsoleSpec {
-            socket: self.socket.clone(),
-            tls: self.tls.clone(),
-            gate: self.gate.clone(),
-            host_names: named.chain(own_host).collect(),
-            node,
-        };
+        let users_of = self.gate.needs_login().then_some(&*self.gate.listener);
+        let spec = parts.door(&self.socket, &self.tls, users_of, named.chain(own_host).collect());
+        let (gate, status) = (self.gate.clone(), parts.status.clone());
         Child::new(name, 16, &Handle::default(), move |watch| {
-            ConsoleActor::new(spec.clone(), watch)
+            let (gate, status) = (gate.clone(), status.clone());
+            DoorActor::new(spec.clone(), |spec| serve_console(spec, gate, status), watch)
         })
     }
-}
-
-/// The way to the listener whose users the console has: by the address that clients use, or else by the bound one.
-fn gate_of(config: &Config, bound: &Mutex<Vec<Bound>>) -> Result<Gate, String> {
-    let listener = gate::listener(config)?;
-    let told = advertised(bound, config).into_iter().find(|one| one.name == listener.name);
-    let told = told.map(|one| host_port(&one.host, one.port));
-    let own = bound.lock().iter().find(|one| one.listener.name == listener.name).map(|one| {
-        let is_anywhere = one.address.ip().is_unspecified();
-        let local = SocketAddr::from(([127, 0, 0, 1], one.address.port()));
-        if is_anywhere { local } else { one.address }.to_string()
-    });
-    let addresses: Vec<_> = told.into_iter().chain(own).collect();
-    Gate::new(config, listener, addresses.join(","))
 }
 
 /// Refuses to ask for passwords that others on the network could read.
@@ -127,7 +98,7 @@ mod tests {
 
     fn prepare(settings: &[(&str, &str)]) -> Result<Option<String>, String> {
         let config = Config::combined(settings.iter().copied());
-        let console = Console::prepare(&config, &Mutex::default());
+        let console = Console::prepare(&config);
         console.map(|console| console?.url()).map_err(|error| error.to_string())
     }
 

@@ -8,9 +8,11 @@ use super::parts::NodeParts;
 use crate::api::schemas::Registry;
 use crate::api::schemas::actor::SchemasActor;
 use crate::config::Config;
+use crate::door::DoorSpec;
+use crate::door::actor::DoorActor;
+use crate::door::logins::{Users, is_secured, users_listener};
 use crate::error::Error;
-use crate::gateway::actor::{GatewayActor, GatewaySpec};
-use crate::gateway::logins::{Users, is_secured, users_listener};
+use crate::gateway::serve_gateway;
 use crate::supervision::{Child, Handle};
 use crate::tls;
 use crate::types::host_port;
@@ -125,27 +127,36 @@ impl NodeParts {
     /// The listener of `schema.registry.listener`.
     pub(super) fn gateway_child(self: &Arc<Self>, name: &str) -> Child {
         let gateway = self.gateway.as_ref().expect("the tree has this child where it is bound");
-        let users = gateway.users_of.clone().map(|name| -> Users {
-            let bound = self.bound.clone();
+        let names = self.config.schema_registry_host_names().to_vec();
+        let spec = self.door(&gateway.socket, &gateway.tls, gateway.users_of.as_deref(), names);
+        Child::new(name, 16, &Handle::default(), move |watch| {
+            DoorActor::new(spec.clone(), serve_gateway, watch)
+        })
+    }
+
+    /// The parts of a listener of HTTP that has the users of the broker's listener `users_of`.
+    pub(super) fn door(
+        &self,
+        socket: &Arc<std::net::TcpListener>,
+        tls: &Option<Arc<tls::Server>>,
+        users_of: Option<&str>,
+        host_names: Vec<String>,
+    ) -> DoorSpec {
+        let users = users_of.map(|name| -> Users {
+            let (bound, name) = (self.bound.clone(), name.to_owned());
             Arc::new(move || {
-                bound
-                    .lock()
-                    .iter()
-                    .find(|one| one.listener.name == name)
-                    .map(|one| one.security.load_full())
+                let bound = bound.lock();
+                Some(bound.iter().find(|one| one.listener.name == name)?.security.load_full())
             })
         });
-        let spec = GatewaySpec {
-            socket: gateway.socket.clone(),
-            tls: gateway.tls.clone(),
+        DoorSpec {
+            socket: socket.clone(),
+            tls: tls.clone(),
             users,
-            host_names: self.config.schema_registry_host_names().to_vec(),
+            host_names,
             registry: self.registry(),
             admission: self.admission.subscribe(),
-        };
-        Child::new(name, 16, &Handle::default(), move |watch| {
-            GatewayActor::new(spec.clone(), watch)
-        })
+        }
     }
 }
 

@@ -161,7 +161,7 @@ impl NodeParts {
         let routes = Routes::new(&config, &transport)?;
         let (bound, metrics_socket) = (bind(&config, &transport)?, bind_metrics(&config)?);
         let bound = Arc::new(Mutex::new(bound));
-        let console = Console::prepare(&config, &bound)?;
+        let console = Console::prepare(&config)?;
         let gateway = Gateway::prepare(&config)?;
         let (mut arbiters, threads) = io_threads::threads_of(&config, threads);
         let controller = Handle::default();

@@ -4,8 +4,6 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use parking_lot::Mutex;
-
 use super::console::Console;
 use super::gateway::Gateway;
 use super::{opening, tiering};
@@ -32,7 +30,7 @@ pub fn rehearse(config: &Config, resolve: &dyn Fn(&str) -> Option<IpAddr>) -> Re
     let console = address(config.console_listener());
     let registry = address(config.schema_registry_listener().filter(|_| config.is_broker()));
     let errors = [
-        console.and_then(|at| Console::protect(config, &Mutex::default(), at).err()),
+        console.and_then(|at| Console::protect(config, at).err()),
         registry.and_then(|at| Gateway::protect(config, at).err()),
         opening::master_keys(config).err(),
     ];

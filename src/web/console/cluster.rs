@@ -9,19 +9,22 @@ use super::service::Node;
 use crate::client::healer::{self, Line};
 use crate::client::{Cluster, troubles};
 use crate::security::vocabulary::Operation;
-use crate::types::{METADATA_TOPIC, NodeId};
+use crate::types::METADATA_TOPIC;
 use crate::wire::codec::Wire;
 use crate::wire::messages::describe_cluster::DescribeClusterRequest;
 use crate::wire::messages::describe_log_dirs::{DescribeLogDirsRequest, DescribeLogDirsResult};
 use crate::wire::messages::describe_quorum::{DescribeQuorumRequest, PartitionData, TopicData};
 
-pub(super) async fn describe(cluster: &mut Cluster, own: NodeId) -> Result<Value, Fault> {
+pub(super) async fn describe(cluster: &mut Cluster, node: &Node) -> Result<Value, Fault> {
     let described = cluster.describe(false, true).await?;
+    let image = node.registry.context().image();
     let brokers = described.brokers.iter().map(|one| {
+        // The answer has the addresses between brokers, which the users of the pages do not use.
+        let known = image.cluster.endpoint(one.broker_id, &node.gate.listener);
         json!({
             "id": one.broker_id,
-            "host": one.host,
-            "port": one.port,
+            "host": known.map_or(&one.host, |endpoint| &endpoint.host),
+            "port": known.map_or(one.port, |endpoint| endpoint.port.into()),
             "rack": one.rack,
             "fenced": one.is_fenced,
         })
@@ -32,7 +35,7 @@ pub(super) async fn describe(cluster: &mut Cluster, own: NodeId) -> Result<Value
     Ok(json!({
         "id": described.cluster_id,
         "controller": described.controller_id,
-        "node": own,
+        "node": node.id,
         "brokers": brokers,
         "quorum": quorum,
     }))

@@ -3,6 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::client::ClientError;
+use crate::door::logins::Refusal;
 use crate::error::ErrorCode;
 
 /// See the module.
@@ -49,8 +50,31 @@ impl Fault {
         Self { status: 503, code: "BUSY", message }
     }
 
+    /// The same call may succeed later.
+    pub(super) fn unavailable(message: impl Into<String>) -> Self {
+        Self { message: message.into(), ..Self::busy() }
+    }
+
+    /// The call is beyond a limit.
+    pub(super) fn too_large(message: impl Into<String>) -> Self {
+        Self { status: 413, ..Self::wrong(message) }
+    }
+
     pub(super) fn to_json(&self) -> Value {
         json!({"error": self.code, "message": self.message})
+    }
+}
+
+impl From<Refusal> for Fault {
+    fn from(refusal: Refusal) -> Self {
+        match refusal {
+            Refusal::Wrong => {
+                Self::login("Authentication failed: the user, the password or the token is wrong.")
+            }
+            Refusal::Unavailable => {
+                Self::unavailable("The login cannot be checked now. Try again.")
+            }
+        }
     }
 }
 
@@ -58,7 +82,6 @@ impl From<ClientError> for Fault {
     fn from(error: ClientError) -> Self {
         let message = error.to_string();
         match error {
-            ClientError::Login(_) => Self::login(message),
             ClientError::Api(error) => {
                 Self { status: status(error.code), code: error.code.name(), message }
             }
@@ -98,6 +121,6 @@ mod tests {
         assert_eq!(fault(ErrorCode::GroupIdNotFound).status, 404);
         assert_eq!(fault(ErrorCode::NonEmptyGroup).status, 422);
         assert_eq!(check(0, None), Ok(()));
-        assert_eq!(Fault::from(ClientError::Login("no".into())).status, 401);
+        assert_eq!(Fault::from(ClientError::Login("no".into())).status, 502, "it is the broker's");
     }
 }

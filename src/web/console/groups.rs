@@ -43,7 +43,7 @@ pub(super) async fn list(cluster: &mut Cluster) -> Result<Value, Fault> {
 pub(super) async fn describe(cluster: &mut Cluster, asked: &Named) -> Result<Value, Fault> {
     let group = &*asked.group;
     let (coordinator, found) = members::find(cluster, group).await?;
-    let (state, assignor, members) = members::describe(cluster, &found).await?;
+    let (state, assignor, members) = members::describe(cluster, &found, true).await?;
     let committed = committed(cluster, group, None).await?;
     let assigned = members.iter().flat_map(|member| &member.partitions);
     let places: BTreeSet<_> = committed.keys().chain(assigned).cloned().collect();

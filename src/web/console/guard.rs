@@ -23,26 +23,16 @@ pub(super) fn check_host(request: &Head, names: &[String]) -> Result<(), Fault> 
 
 /// Refuses a call that a page of another origin has made.
 pub(super) fn check_origin(request: &Head, names: &[String]) -> Result<(), Fault> {
-    let site = request.header("Sec-Fetch-Site");
     // A browser asks before it sends a foreign page's request with this type, and never gets the permission.
     let is_json =
         request.header("Content-Type").is_some_and(|it| it.starts_with("application/json"));
-    if !is_json || site.is_some_and(|site| site != "same-origin") {
-        return Err(Fault::foreign("Only the console's own pages may ask this."));
-    }
-    let Some(name) = request.origin() else { return Ok(()) };
-    let whole = request.header("Origin").and_then(|origin| origin.split_once("://"));
-    let host = request.header("Host").unwrap_or_default();
-    // A proxy may put its own target into `Host`, or drop the port. Then the page must have a name of this console, or
-    // an address for which the browser says that the call goes to the page's own origin.
-    let is_own = whole.is_some_and(|(_, from)| from.eq_ignore_ascii_case(host))
-        || names.iter().any(|known| known.eq_ignore_ascii_case(name))
-        || site.is_some() && Head::is_own_name(name, names);
-    match is_own {
-        true => Ok(()),
-        false => Err(Fault::foreign(format!(
-            "Only the console's own pages may ask this. If {name:?} is a proxy for it, add that to console.host.names."
+    let refusal = "Only the console's own pages may ask this.";
+    match request.origin() {
+        _ if is_json && request.is_from_own_page(names) => Ok(()),
+        Some(name) if is_json && !request.is_from_other_site() => Err(Fault::foreign(format!(
+            "{refusal} If {name:?} is a proxy for it, add that to console.host.names."
         ))),
+        _ => Err(Fault::foreign(refusal)),
     }
 }
 

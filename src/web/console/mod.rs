@@ -1,15 +1,15 @@
 //! The console: the cluster in a browser.
 //!
-//! A page has no way of its own to data. Each of its calls becomes requests of Kafka's protocol to this broker's
-//! listener, logged in as the user of the page. So the handlers, the authorizer, the quotas and the audit log see them
-//! like those of any other client. The pages are part of the program and use nothing from elsewhere.
+//! A page has no way of its own to data. Each of its calls becomes requests of Kafka's protocol with the user and
+//! the address of the browser. So the handlers, the authorizer, the quotas and the audit log see them like those of any
+//! other client. The pages are part of the program and use nothing from elsewhere.
 //!
 //! ```text
-//! browser ─► actor: accepts ─► connection: HTTP ─► guard: is it a page of ours that asks?
+//! browser ─► door: the listener ─► service ──────► guard: is it a page of ours that asks?
 //!                                                    │
 //!               pages: HTML, CSS, JavaScript ◄── GET ─┴─ POST /api/NAME ─► sessions ─► routes ─► a file for each kind
 //!                                                                             │                      │
-//!                                                               gate: the user's login ─► client::Cluster ─► api
+//!                                                               door: the user's login ─► client::Cluster ─► api
 //! ```
 //!
 //! # The calls of the pages
@@ -20,8 +20,8 @@
 //!
 //! | name | asks with | answer |
 //! |---|---|---|
-//! | `session` | | `login` (whether one is needed), `user`, `token`, `version` |
-//! | `login` | `user`, `password` | as `session` |
+//! | `session` | | `login` (whether one is needed), `passwords`, `tokens`, `user`, `token`, `version` |
+//! | `login` | `user` and `password`, or `token` | as `session` |
 //! | `logout` | | |
 //! | `cluster` | | `id`, `controller`, `node`, `brokers`, `quorum` or why there is none |
 //! | `disks` | | `brokers` with their log directories, `topics` with the bytes of all replicas |
@@ -60,14 +60,11 @@
 //! # Invariants
 //!
 //! - Texts from users are never markup: pages set `textContent`.
-//! - A password is kept in memory for a session, never written, logged or sent back.
-//! - Calls, answers, sessions and connections are bounded. The console has a thread of its own, so that no page slows
-//!   the node's other work.
+//! - Each call asks whether the login of its session still counts.
+//! - Calls, answers, sessions and connections are bounded.
 
-pub mod actor;
 mod cluster;
 mod configs;
-mod connection;
 mod counters;
 mod fault;
 mod files;
@@ -87,3 +84,5 @@ mod sessions;
 mod stretch;
 mod topics;
 mod transactions;
+
+pub use service::serve_console;

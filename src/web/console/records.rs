@@ -24,6 +24,12 @@ const HEADER_NAME_BYTES_MAX: usize = 200;
 /// The largest key or value that a list decodes by its schema.
 const DECODED_BYTES_MAX: usize = 64 << 10;
 
+/// The most bytes that all parts of a record show together: in a list, and at all.
+const LISTED_PARTS: usize = 16;
+const SHOWN_BYTES_MAX: usize = 17 << 20;
+/// The longest text to search for. Its pattern takes hundreds of times as much.
+const TEXT_BYTES_MAX: usize = 10_000;
+
 /// The part of a record that must have the text.
 #[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Eq)]
 #[serde(rename_all = "lowercase")]
@@ -44,6 +50,9 @@ pub(super) struct Filter {
 impl Filter {
     /// Without a text every record is wanted.
     pub(super) fn new(text: &str, within: Within) -> Result<Self, Fault> {
+        if text.len() > TEXT_BYTES_MAX {
+            return Err(Fault::too_large(format!("A search has at most {TEXT_BYTES_MAX} bytes.")));
+        }
         let pattern = || RegexBuilder::new(&regex::escape(text)).case_insensitive(true).build();
         let text = (!text.is_empty()).then(pattern).transpose();
         text.map(|text| Self { text, within }).map_err(|error| Fault::wrong(error.to_string()))
@@ -93,14 +102,19 @@ pub(super) fn shown_framed(
     shown
 }
 
-/// A record with at most `bytes_max` of its key, its value and each header.
+/// A record with at most `bytes_max` of its key, its value and each header, and a limit for their sum.
 pub(super) fn shown(
     topic: &str,
     partition: PartitionId,
     record: &Record<'_>,
     bytes_max: usize,
 ) -> Value {
-    let piece = |bytes: Option<&[u8]>| bytes.map(|bytes| piece(bytes, bytes_max));
+    let mut left = SHOWN_BYTES_MAX.min(LISTED_PARTS * bytes_max);
+    let mut piece = |bytes: Option<&[u8]>| {
+        let shown = bytes?.len().min(bytes_max).min(left);
+        left -= shown;
+        Some(piece(bytes?, shown))
+    };
     let headers = record.headers.take(HEADERS_MAX);
     json!({
         "partition": partition,
@@ -183,6 +197,18 @@ mod tests {
             assert_eq!(value["headers"], json!([["trace", {"size": 3, "data": "VC0x"}]]));
             assert_eq!((&value["partition"], &value["decoded"]), (&json!(3), &Value::Null));
         });
+    }
+
+    #[test]
+    fn many_long_headers_are_cut_together() {
+        let header = RecordHeader { key: b"h", value: Some(&[7; 3_000]) };
+        let mut batch = BatchBuilder::new();
+        batch.append_with_headers(7, None, None, vec![header; HEADERS_MAX].into_iter());
+        let bytes = batch.build();
+        let batch = split(&bytes).next().expect("there is one").expect("it is whole");
+        let payload = batch.payload(1 << 20).expect("it unpacks");
+        let record = payload.records().next().expect("there is one").expect("it is whole");
+        assert!(shown("t", 0, &record, 2_048).to_string().len() < 60_000);
     }
 
     #[test]

@@ -12,7 +12,7 @@ use super::{
 use crate::client::Cluster;
 use crate::local_registry::Schemas;
 
-/// Answers a call with the rights of the user that `cluster` is logged in as. `known` has that user's schemas, if the
+/// Answers a call with the rights of the user that `cluster` acts for. `known` has that user's schemas, if the
 /// cluster has a registry.
 pub(super) async fn answer(
     name: &str,
@@ -23,7 +23,7 @@ pub(super) async fn answer(
 ) -> Result<Value, Fault> {
     let registry = || known.ok_or_else(|| Fault::unknown("This cluster has no schema registry."));
     match name {
-        "cluster" => brokers::describe(cluster, node.id).await,
+        "cluster" => brokers::describe(cluster, node).await,
         "disks" => brokers::disks(cluster).await,
         "troubles" => brokers::troubles(cluster).await,
         "healer" => brokers::healer(cluster).await,
@@ -59,6 +59,22 @@ pub(super) async fn answer(
         "mirrors" => mirrors::list(cluster).await,
         "mirror-change" => mirrors::change(cluster, &read(body)?).await,
         _ => Err(Fault::unknown(format!("There is no call {name:?}."))),
+    }
+}
+
+/// The longest body of a call. That of a record has a few MB.
+pub(super) fn bytes_max(name: &str) -> usize {
+    match name {
+        "message-send" | "schema-check" | "topic-create" | "configs-alter" => 8 << 20,
+        _ => 64 << 10,
+    }
+}
+
+/// The memory that a call may need besides that for its body.
+pub(super) fn memory(name: &str) -> usize {
+    match name {
+        "messages" | "message" | "schemas" | "schema" | "schema-check" => 24 << 20,
+        _ => 2 << 20,
     }
 }
 

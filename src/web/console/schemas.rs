@@ -4,7 +4,8 @@ use std::mem::take;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::fault::Fault;
@@ -12,6 +13,7 @@ use super::records::piece;
 use crate::catalog::{
     Part, Readers, Refusal, Source as _, Style, diff, escaped, id_text, referred_subject,
 };
+use crate::http::Job;
 use crate::local_registry::Schemas;
 use crate::schema::framing::Frame;
 
@@ -33,39 +35,41 @@ async fn get(schemas: &Schemas, target: &str) -> Result<Value, Refusal> {
     schemas.source.call("GET", target, None).await
 }
 
-/// A whole list, of whose entries `keep` makes the part that the page needs. `target` has a query.
-async fn all(
+/// A whole list, with the parts of its entries that `T` has. `target` has a query.
+async fn all<T: DeserializeOwned + Send + 'static>(
     schemas: &Schemas,
     target: &str,
-    keep: fn(Value) -> Value,
-) -> Result<Vec<Value>, Refusal> {
+) -> Result<Vec<T>, Refusal> {
     let mut all = Vec::new();
     while all.len() < LISTED_MAX {
-        match get(schemas, &format!("{target}&offset={}&limit={PAGE}", all.len())).await? {
-            Value::Array(page) if !page.is_empty() => all.extend(page.into_iter().map(keep)),
-            _ => break,
+        let target = format!("{target}&offset={}&limit={PAGE}", all.len());
+        match schemas.source.get_as::<Vec<T>>(&target).await? {
+            page if page.is_empty() => break,
+            page => all.extend(page),
         }
     }
     Ok(all)
 }
 
-fn summary(described: Value) -> Value {
-    json!({
-        "subject": described["subject"],
-        "version": described["version"],
-        "id": described["id"],
-        "type": described["schemaType"].as_str().unwrap_or("AVRO"),
-        "time": described["ts"],
-        "deleted": described["deleted"] == true,
-    })
+/// The parts of a version that lists show.
+#[derive(Deserialize, Serialize)]
+struct Summary {
+    subject: String,
+    version: i64,
+    id: i64,
+    #[serde(rename(deserialize = "schemaType"))]
+    r#type: String,
+    #[serde(rename(deserialize = "ts"))]
+    time: Option<i64>,
+    #[serde(default)]
+    deleted: bool,
 }
 
 /// The latest version of each subject; null without a registry.
 pub(super) async fn list(schemas: Option<&Schemas>) -> Result<Value, Fault> {
     let Some(schemas) = schemas else { return Ok(json!({"subjects": null})) };
-    Ok(
-        json!({"subjects": all(schemas, "/schemas?subjectPrefix=%3A%2A%3A&latestOnly=true", summary).await?}),
-    )
+    let target = "/schemas?subjectPrefix=%3A%2A%3A&latestOnly=true";
+    Ok(json!({"subjects": all::<Summary>(schemas, target).await?}))
 }
 
 #[derive(Deserialize)]
@@ -75,11 +79,12 @@ pub(super) struct Named {
 
 pub(super) async fn subject(schemas: &Schemas, asked: Named) -> Result<Value, Fault> {
     let name = escaped(&asked.subject);
-    let numbers =
-        all(schemas, &format!("/subjects/{name}/versions?deleted=true"), |number| number).await?;
-    let mut versions = Vec::new();
-    for number in numbers.iter().rev().take(VERSIONS_MAX).filter_map(Value::as_i64) {
-        versions.push(summary(schemas.version(&asked.subject, number).await?));
+    let numbers: Vec<i64> =
+        all(schemas, &format!("/subjects/{name}/versions?deleted=true")).await?;
+    let mut versions: Vec<Summary> = Vec::new();
+    for number in numbers.iter().rev().take(VERSIONS_MAX) {
+        let target = format!("/subjects/{name}/versions/{number}?deleted=true");
+        versions.push(schemas.source.get_as(&target).await?);
     }
     // Not everybody may see these, and the rest is useful without them.
     let config =
@@ -240,8 +245,13 @@ async fn decode_with(
     bytes_max: usize,
 ) -> Result<Vec<Value>, Fault> {
     let topic = topic.to_owned();
-    let decoding = move || {
+    let decoding = move |job: &Job| {
         for (at, part, header, data) in work {
+            if job.is_over() {
+                let late = json!({"error": "the records take too long to decode"});
+                records[at][part.name()]["schema"] = late;
+                continue;
+            }
             records[at][part.name()]["schema"] =
                 match readers.decode((&topic, part), header.as_deref(), &data, Style::Readable) {
                     Ok(decoded) => {
@@ -258,5 +268,5 @@ async fn decode_with(
         }
         records
     };
-    Ok(schemas.source.compute(decoding).await?)
+    Ok(schemas.source.work(decoding).await?)
 }

@@ -1,289 +1,294 @@
 //! Answers the requests of browsers: pages to everybody, calls to those who have logged in.
 
+use std::io;
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::pin::Pin;
+use std::rc::Rc;
 use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
 use super::fault::Fault;
 use super::gate::Gate;
-use super::guard;
 use super::reply::Reply;
 use super::sessions::{Session, Sessions};
-use super::{files, routes};
+use super::{files, guard, routes};
+use crate::api::authentication::direct::Credentials;
 use crate::api::schemas::{Caller, Registry};
-use crate::catalog::Cache;
 use crate::clock::Clock;
-use crate::http::Head;
-use crate::local_registry::{self, Schemas};
-use crate::principal::Principal;
+use crate::door::logins::{Refusal, credentials_in, is_secured};
+use crate::door::ticket::{Ticket, cost};
+use crate::door::{Door, DoorSpec};
+use crate::http::{self, Body, Head, Unread, Upload, Visit};
+use crate::local_registry;
+use crate::schema::values_in;
 use crate::supervision::StatusTree;
 use crate::types::NodeId;
 
+/// How many browsers' connections there may be.
+const CONNECTIONS_MAX: usize = 256;
 /// How long a call may take.
 const CALL_MAX: Duration = Duration::from_secs(60);
-/// How much memory the large answers may take that browsers have not read yet, in all.
-const UNREAD_KIB_MAX: u32 = 64 * 1024;
+/// How long the body of a request may take, and how long that of a response.
+const BODY_MAX: Duration = Duration::from_secs(10 * 60);
+/// The longest call of somebody who has not logged in: one with a token.
+const LOGIN_BYTES_MAX: usize = 32 * 1024;
+/// The most values in a call. Each takes hundreds of bytes when it is parsed.
+const VALUES_MAX: usize = 20_000;
+/// How often old sessions are looked for.
+const FORGET_EVERY: Duration = Duration::from_secs(10);
 
 /// The facts about this node that pages show, besides those of the cluster.
-#[derive(Clone)]
-pub struct Node {
-    /// Its id.
-    pub id: NodeId,
+pub(super) struct Node {
+    pub(super) id: NodeId,
     /// The states of its actors.
-    pub status: StatusTree,
-    /// The time.
-    pub clock: Clock,
-    /// The schema registry; none only in tests.
-    pub registry: Option<Registry>,
+    pub(super) status: StatusTree,
+    pub(super) clock: Clock,
+    pub(super) registry: Registry,
+    pub(super) gate: Gate,
 }
 
-/// See the module.
-pub(super) struct Service {
-    gate: Arc<Gate>,
+/// Serves until the socket fails.
+pub async fn serve_console(spec: DoorSpec, gate: Gate, status: StatusTree) -> io::Result<()> {
+    let (registry, port) = (spec.registry.clone(), spec.socket.local_addr()?.port());
+    let (id, clock) = (registry.context().node_id, registry.context().clock.clone());
+    let service = Rc::new(Service {
+        door: Door::new("console", spec),
+        sessions: Sessions::new(gate.needs_login(), clock.monotonic()),
+        cookie: format!("vltava-console-{port}"),
+        node: Node { id, status, clock, registry, gate },
+    });
+    let forgetting = async {
+        loop {
+            sleep(FORGET_EVERY).await;
+            service.sessions.forget_old(service.node.clock.monotonic());
+        }
+    };
+    tokio::select! {
+        ended = service.door.listener(CONNECTIONS_MAX).run(service.clone()) => ended,
+        ended = forgetting => ended,
+    }
+}
+
+struct Service {
+    door: Rc<Door>,
     node: Node,
     sessions: Sessions,
-    /// The names in `Host` that lead here, besides addresses.
-    names: Vec<String>,
     /// The name of the session's cookie. Consoles of several nodes on one machine must not share one.
     cookie: String,
-    has_tls: bool,
-    unread_kib: Arc<Semaphore>,
-    parsed_schemas: Cache,
 }
 
+/// The fields of the call `login`.
 #[derive(Deserialize)]
-struct Password {
-    user: String,
-    password: String,
+struct Proof {
+    user: Option<String>,
+    password: Option<String>,
+    token: Option<String>,
+}
+
+impl http::Service for Service {
+    fn answer<'a>(
+        &'a self,
+        head: Head,
+        upload: Upload,
+        visit: &'a Visit,
+    ) -> Pin<Box<dyn Future<Output = http::Reply> + 'a>> {
+        Box::pin(async move {
+            if let Err(fault) = guard::check_host(&head, &self.door.spec.host_names) {
+                return without_body(upload, Reply::text(fault.status, &fault.message)).await;
+            }
+            match (&*head.method, head.path.strip_prefix("/api/")) {
+                ("GET" | "HEAD", None) => sent(files::page(&head), None),
+                ("POST", Some(name)) => self.post(name, &head, upload, visit).await,
+                _ => {
+                    without_body(upload, Reply::text(405, "pages are for GET, calls for POST\n"))
+                        .await
+                }
+            }
+        })
+    }
 }
 
 impl Service {
-    pub(super) fn new(
-        gate: Arc<Gate>,
-        node: Node,
-        names: Vec<String>,
-        (port, has_tls): (u16, bool),
-    ) -> Self {
-        let sessions = Sessions::new(gate.needs_login(), node.clock.monotonic());
-        let (cookie, unread_kib) =
-            (format!("vltava-console-{port}"), Arc::new(Semaphore::new(UNREAD_KIB_MAX as usize)));
-        Self {
-            gate,
-            node,
-            sessions,
-            names,
-            cookie,
-            has_tls,
-            unread_kib,
-            parsed_schemas: Cache::default(),
-        }
-    }
-
-    /// Room for an answer of this size until its browser has read it; none while others take too much. The longest one
-    /// has it alone.
-    pub(super) fn room_for(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
-        let kib = u32::try_from(bytes.div_ceil(1024)).unwrap_or(u32::MAX).min(UNREAD_KIB_MAX);
-        self.unread_kib.clone().try_acquire_many_owned(kib).ok()
-    }
-
-    /// Forgets the sessions that are over.
-    pub(super) fn forget_old_sessions(&self) {
-        self.sessions.forget_old(self.node.clock.monotonic());
-    }
-
-    /// Whether the request has the cookie and the token of a session.
-    pub(super) fn knows(&self, request: &Head) -> bool {
-        let cookie = guard::cookie(request, &self.cookie);
-        let session = self.sessions.find(cookie, self.node.clock.monotonic());
-        session.is_some_and(|session| request.header(guard::TOKEN) == Some(&*session.token))
-    }
-
-    /// The response to `request`, from the browser at `peer`.
-    pub(super) async fn respond(&self, request: &Head, body: &[u8], peer: IpAddr) -> Reply {
-        if let Err(fault) = guard::check_host(request, &self.names) {
-            return Reply::text(fault.status, &fault.message);
-        }
-        match (&*request.method, request.path.strip_prefix("/api/")) {
-            ("GET" | "HEAD", None) => files::page(request),
-            ("POST", Some(name)) => {
-                match timeout(CALL_MAX, self.call(name, request, body, peer)).await {
-                    Ok(reply) => reply,
-                    Err(_) => Err(Fault::busy()).into(),
-                }
-            }
-            _ => Reply::text(405, "pages are for GET, calls for POST\n"),
-        }
-    }
-
-    async fn call(&self, name: &str, request: &Head, body: &[u8], peer: IpAddr) -> Reply {
-        if let Err(fault) = guard::check_origin(request, &self.names) {
-            return Err(fault).into();
-        }
-        let now_ms = self.node.clock.monotonic();
-        let cookie = guard::cookie(request, &self.cookie);
-        let session = self.sessions.find(cookie, now_ms);
-        let token = request.header(guard::TOKEN).unwrap_or_default();
-        let has_token = |session: &Arc<Session>| session.token == token;
-        match name {
-            // Servers at other ports of this host get the cookie too, so it tells the token to nobody.
-            "session" => {
-                let known = session.filter(|one| !self.gate.needs_login() || has_token(one));
-                return Ok(self.describe(known.as_deref())).into();
-            }
-            "login" => return self.log_in(body, peer).await,
-            _ => {}
-        }
-        let Some(session) = session.filter(has_token) else {
-            return Err(Fault::login("Log in to see this.")).into();
+    async fn post(&self, name: &str, head: &Head, upload: Upload, visit: &Visit) -> http::Reply {
+        let session = match self.session(name, head, visit.address).await {
+            Ok(session) => session,
+            Err(fault) => return without_body(upload, Err(fault).into()).await,
         };
-        if name == "logout" {
-            self.sessions.log_out(cookie);
-            return Reply {
-                cookie: Some(self.set_cookie("", "; Max-Age=0")),
-                ..Ok(json!({})).into()
+        let session = match (name, session) {
+            ("session", known) => {
+                return without_body(upload, Ok(self.describe(known.as_deref())).into()).await;
+            }
+            ("login", _) => return sent(self.log_in(head, upload, visit.address).await, None),
+            (_, None) => {
+                return without_body(upload, Err(Fault::login("Log in to see this.")).into()).await;
+            }
+            ("logout", Some(_)) => {
+                self.sessions.log_out(guard::cookie(head, &self.cookie));
+                let cookie = Some(self.set_cookie("", "; Max-Age=0"));
+                return without_body(upload, Reply { cookie, ..Ok(json!({})).into() }).await;
+            }
+            (_, Some(session)) => session,
+        };
+        visit.has_user.set(true);
+        let caller = Caller { principal: session.login.principal.clone(), address: visit.address };
+        let calling = async {
+            let share = self.node.registry.share(&caller);
+            let Some(mut ticket) = Ticket::take(share, upload.peer()).await else {
+                return sent(Err(Fault::busy()).into(), None);
             };
-        }
-        let schemas = self.schemas(&session, peer);
-        let answer = session.with_cluster(&self.gate, async |cluster| {
-            routes::answer(name, cluster, body, &self.node, schemas.as_ref()).await
-        });
-        let answer = match name {
-            "counters" => session.counters(&self.node.clock, answer).await,
-            _ => answer.await,
+            let reply = match ticket.read(upload, routes::bytes_max(name), BODY_MAX).await {
+                Ok(body) => self.call(name, &body, (&session, &caller), &mut ticket).await.into(),
+                Err(unread) => unreadable(&unread),
+            };
+            sent(reply, Some(ticket))
         };
-        if answer.as_ref().is_err_and(|fault| fault.code == Fault::LOGIN) {
-            // The broker does not know the password any more.
-            self.sessions.log_out(cookie);
-        }
-        answer.into()
+        self.door.in_turns(&caller, calling).await
     }
 
-    /// The schemas that the user of a session may see; none if the cluster has no registry.
-    fn schemas(&self, session: &Session, peer: IpAddr) -> Option<Schemas> {
-        let registry = self.node.registry.as_ref().filter(|registry| registry.is_used())?;
-        let principal = if session.user.is_empty() {
-            Principal::anonymous()
-        } else {
-            Principal::of(&session.user)
+    /// The session of a call, if it has the token of one whose login still counts.
+    async fn session(
+        &self,
+        name: &str,
+        head: &Head,
+        address: IpAddr,
+    ) -> Result<Option<Rc<Session>>, Fault> {
+        guard::check_origin(head, &self.door.spec.host_names)?;
+        let (gate, config) = (&self.node.gate, self.node.registry.context().config.load_full());
+        // Listeners may be added while the broker runs.
+        if !gate.needs_login() && config.console_broker_listener().is_empty() && is_secured(&config)
+        {
+            let why = "The broker has users now, and the console has none. Start the node again.";
+            return Err(Fault::denied(why));
+        }
+        if name != "session" && !self.door.is_served().await {
+            return Err(Fault::unavailable("This broker does not serve yet."));
+        }
+        let cookie = guard::cookie(head, &self.cookie);
+        // Servers at other ports of this host get the cookie too, so it tells the token to nobody.
+        let has_token = |session: &Rc<Session>| {
+            head.header(guard::TOKEN) == Some(&*session.token)
+                || name == "session" && !gate.needs_login()
         };
-        let caller = Caller { principal, address: peer.to_canonical() };
-        Some(local_registry::schemas(registry, &caller, &self.parsed_schemas))
+        let found = self.sessions.find(cookie, self.node.clock.monotonic()).filter(has_token);
+        let Some(session) = found else { return Ok(None) };
+        match self.door.holds(&session.login, address).await {
+            Ok(()) => Ok(Some(session)),
+            Err(Refusal::Wrong) => {
+                self.sessions.log_out(cookie);
+                Ok(None)
+            }
+            Err(unavailable) => Err(unavailable.into()),
+        }
+    }
+
+    async fn call(
+        &self,
+        name: &str,
+        body: &[u8],
+        (session, caller): (&Session, &Caller),
+        ticket: &mut Ticket,
+    ) -> Result<Value, Fault> {
+        let (registry, values) = (&self.node.registry, values_in(body));
+        if values > VALUES_MAX {
+            return Err(Fault::too_large(format!("A call has at most {VALUES_MAX} values.")));
+        }
+        if !ticket.reserve(cost(body.len(), values) + routes::memory(name)).await {
+            return Err(Fault::busy());
+        }
+        let schemas = registry.is_used().then(|| local_registry::schemas(registry, caller));
+        let answer = session.with_cluster(registry, caller, async |cluster| {
+            Box::pin(routes::answer(name, cluster, body, &self.node, schemas.as_ref())).await
+        });
+        let answer = async {
+            if name != "counters" {
+                return answer.await;
+            }
+            let rights = (caller.address, registry.context().image().acls.clone());
+            session.counters(&self.node.clock, rights, answer).await
+        };
+        let answer = ticket.while_wanted(timeout(CALL_MAX, answer)).await;
+        answer.and_then(Result::ok).unwrap_or_else(|| Err(Fault::busy()))
     }
 
     fn describe(&self, session: Option<&Session>) -> Value {
+        let gate = &self.node.gate;
+        let user = |one: &Session| {
+            if gate.needs_login() { one.login.principal.as_str().to_owned() } else { String::new() }
+        };
         json!({
-            "login": self.gate.needs_login(),
-            "user": session.map(|session| &session.user),
+            "login": gate.needs_login(),
+            "passwords": gate.takes_passwords,
+            "tokens": gate.takes_tokens,
+            "user": session.map(user),
             "token": session.map(|session| &session.token),
             "version": env!("CARGO_PKG_VERSION"),
         })
     }
 
-    async fn log_in(&self, body: &[u8], peer: IpAddr) -> Reply {
-        let Ok(Password { user, password }) = serde_json::from_slice(body) else {
-            return Err(Fault::wrong("user and password are needed")).into();
+    async fn log_in(&self, head: &Head, upload: Upload, address: IpAddr) -> Reply {
+        let body = match upload.read(LOGIN_BYTES_MAX, CALL_MAX).await {
+            Ok(body) => body,
+            Err(unread) => return unreadable(&unread),
         };
-        // Logs, quotas and the audit log see where the browser is.
-        let client_id = format!("console-{}", peer.to_canonical());
-        let now_ms = self.node.clock.monotonic();
-        let done = self.sessions.log_in(&self.gate, (&user, &password), &client_id, now_ms).await;
-        match done {
-            Ok((cookie, session)) => Reply {
-                cookie: Some(self.set_cookie(&cookie, "")),
-                ..Ok(self.describe(Some(&session))).into()
-            },
-            Err(fault) => Err(fault).into(),
+        let credentials = match (serde_json::from_slice(&body), head.header("Authorization")) {
+            (Ok(Proof { token: Some(token), .. }), _) => {
+                Credentials::Token(token.trim().to_owned())
+            }
+            (Ok(Proof { user: Some(user), password: Some(password), .. }), _) => {
+                Credentials::Password { user, password }
+            }
+            (Ok(_), Some(header)) => credentials_in(header),
+            _ => return Err(Fault::wrong("user and password are needed, or a token")).into(),
+        };
+        match self.door.log_in(credentials, address).await {
+            Ok(login) => {
+                let (cookie, session) = self.sessions.add(login, self.node.clock.monotonic());
+                let cookie = Some(self.set_cookie(&cookie, ""));
+                Reply { cookie, ..Ok(self.describe(Some(&session))).into() }
+            }
+            Err(refusal) => Err(Fault::from(refusal)).into(),
         }
     }
 
     /// Without `Path` it is for the folder of the calls alone, wherever a proxy has put that.
     fn set_cookie(&self, value: &str, more: &str) -> String {
-        let secure = if self.has_tls { "; Secure" } else { "" };
+        let secure = if self.door.spec.tls.is_some() { "; Secure" } else { "" };
         format!("{}={value}; HttpOnly; SameSite=Strict{secure}{more}", self.cookie)
     }
 }
 
-#[cfg(test)]
-pub(super) mod tests {
-    use std::net::Ipv4Addr;
-
-    use super::*;
-    use crate::config::Config;
-    use crate::console::gate;
-
-    /// A console without a cluster behind it.
-    pub(crate) fn service(settings: &[(&str, &str)]) -> Service {
-        let config = Config::combined(settings.iter().copied());
-        let listener = gate::listener(&config).expect("there is one");
-        let gate = Gate::new(&config, listener, "127.0.0.1:1".to_owned()).expect("it is usable");
-        let clock = Clock::manual(0);
-        let node =
-            Node { id: 1, status: StatusTree::new("node", clock.clone()), clock, registry: None };
-        Service::new(Arc::new(gate), node, Vec::new(), (8080, false))
+fn unreadable(unread: &Unread) -> Reply {
+    match unread {
+        Unread::TooLong => Reply::text(413, "this request is too long\n"),
+        Unread::TooSlow => Reply::text(408, "this request takes too long\n"),
+        Unread::Broken => Reply::text(400, "this request cannot be read\n"),
+        Unread::Busy => Err(Fault::busy()).into(),
+        Unread::Encoding(why) => Err(Fault::wrong(*why)).into(),
     }
+}
 
-    async fn ask(service: &Service, name: &str, headers: &str) -> (u16, Value) {
-        let usual = [("Host", "localhost"), ("Content-Type", "application/json")];
-        let headers: Vec<_> = headers.lines().filter_map(|line| line.split_once(": ")).collect();
-        let head = Head::new("POST", &format!("/api/{name}")).with(&usual).with(&headers);
-        let reply = service.respond(&head, b"{}", Ipv4Addr::LOCALHOST.into()).await;
-        (reply.status, serde_json::from_slice(&reply.body).expect("it is JSON"))
-    }
+/// Sends a reply that does not depend on the body of its request.
+async fn without_body(upload: Upload, reply: Reply) -> http::Reply {
+    upload.discard(LOGIN_BYTES_MAX, CALL_MAX).await;
+    sent(reply, None)
+}
 
-    #[tokio::test]
-    async fn the_cookie_alone_opens_nothing() {
-        let service = service(&[
-            ("listener.security.protocol.map", "PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT"),
-            ("sasl.enabled.mechanisms", "SCRAM-SHA-512"),
-            ("sasl.mechanism.inter.broker.protocol", "SCRAM-SHA-512"),
-        ]);
-        let (cookie, session) = service.sessions.open_for_test();
-        let cookie = format!("Cookie: vltava-console-8080={cookie}\r\n");
-        let (_, told) = ask(&service, "session", &cookie).await;
-        assert_eq!((&told["login"], &told["token"]), (&Value::Bool(true), &Value::Null));
-        let both = format!("{cookie}X-Console-Token: {}\r\n", session.token);
-        assert_eq!(ask(&service, "session", &both).await.1["token"], *session.token);
-    }
-
-    #[test]
-    fn unread_answers_take_a_bounded_memory() {
-        let service = service(&[]);
-        let whole = service.room_for(usize::MAX).expect("nobody else has any");
-        assert!(service.room_for(1).is_none());
-        drop(whole);
-        assert!(service.room_for(1).is_some());
-    }
-
-    #[tokio::test]
-    async fn a_call_needs_the_token_of_its_session() {
-        let service = service(&[]);
-        let (status, session) = ask(&service, "session", "").await;
-        assert_eq!((status, &session["login"]), (200, &Value::Bool(false)));
-        assert_eq!(ask(&service, "actors", "").await.0, 401);
-        let token = session["token"].as_str().expect("there is one");
-        let token = format!("X-Console-Token: {token}\r\n");
-        assert_eq!(ask(&service, "nothing", &token).await.0, 404);
-        assert_eq!(ask(&service, "topic", &token).await.0, 400);
-        let foreign = format!("{token}Origin: http://evil.example\r\n");
-        assert_eq!(ask(&service, "topics", &foreign).await.0, 403);
-    }
-
-    #[tokio::test]
-    async fn nobody_sees_anything_before_the_login() {
-        let settings = [
-            ("listener.security.protocol.map", "PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT"),
-            ("sasl.enabled.mechanisms", "SCRAM-SHA-512"),
-            ("sasl.mechanism.inter.broker.protocol", "SCRAM-SHA-512"),
-        ];
-        let service = service(&settings);
-        let (_, session) = ask(&service, "session", "").await;
-        assert_eq!((&session["login"], &session["token"]), (&Value::Bool(true), &Value::Null));
-        assert_eq!(ask(&service, "topics", "X-Console-Token: \r\n").await.0, 401);
-        assert_eq!(ask(&service, "login", "").await.0, 400);
+/// The reply for the connection. Those without a ticket are small, or pages of the program.
+fn sent(reply: Reply, ticket: Option<Ticket>) -> http::Reply {
+    let (status, headers) = (reply.status, reply.headers());
+    let body = match ticket {
+        Some(ticket) => ticket.send(reply.body),
+        None => Some(Body::whole(reply.body)),
+    };
+    let Some(body) = body else { return sent(Err(Fault::busy()).into(), None) };
+    http::Reply {
+        status,
+        headers,
+        body,
+        deadline: Instant::now() + BODY_MAX,
+        patience: Duration::ZERO,
     }
 }

@@ -20,6 +20,9 @@ const RESPONSE_BYTES: i32 = 4 << 20;
 const PARTITION_BYTES: i32 = 1 << 20;
 /// The most that a batch may unpack to.
 const UNPACKED_BYTES: usize = 64 << 20;
+/// A few bytes may unpack for a long time, so others get the thread after so many. Each record counts for some more.
+const STEP_BYTES: usize = 1 << 20;
+const RECORD_BYTES: usize = 1 << 10;
 /// So often a search asks again for records that a leader holds back, with this pause.
 const TRIES: (u32, Duration) = (20, Duration::from_millis(100));
 
@@ -58,6 +61,8 @@ pub(super) struct Stretch {
     most: usize,
     kept: VecDeque<(Offset, Value)>,
     has_dropped: bool,
+    /// The bytes that were unpacked since others had the thread.
+    unyielded: usize,
 }
 
 impl Stretch {
@@ -68,7 +73,7 @@ impl Stretch {
         most: usize,
     ) -> Self {
         let (at, kept) = (range.start, VecDeque::new());
-        Self { partition, range, at, direction, most, kept, has_dropped: false }
+        Self { partition, range, at, direction, most, kept, has_dropped: false, unyielded: 0 }
     }
 
     fn is_full(&self) -> bool {
@@ -104,10 +109,10 @@ impl Stretch {
     }
 
     /// Takes the records of a batch that `show` wants.
-    fn take(&mut self, batch: &Batch<'_>, show: &Show<'_>) {
+    async fn take(&mut self, batch: &Batch<'_>, show: &Show<'_>) {
         let next = batch.header().next_offset().min(self.range.end);
         if !batch.header().is_control()
-            && let Err(error) = self.take_records(batch, show)
+            && let Err(error) = self.take_records(batch, show).await
         {
             let (partition, offset) = (self.partition, batch.header().base_offset.max(self.at));
             self.keep(offset, json!({"partition": partition, "offset": offset, "error": error}));
@@ -119,11 +124,16 @@ impl Stretch {
         }
     }
 
-    fn take_records(&mut self, batch: &Batch<'_>, show: &Show<'_>) -> Result<(), String> {
+    async fn take_records(&mut self, batch: &Batch<'_>, show: &Show<'_>) -> Result<(), String> {
         let mut records = batch.stream(UNPACKED_BYTES).map_err(|error| error.to_string())?;
         while !self.is_full()
             && let Some(record) = records.next_record().map_err(|error| error.to_string())?
         {
+            self.unyielded += record.size_in_bytes + RECORD_BYTES;
+            if self.unyielded >= STEP_BYTES {
+                self.unyielded = 0;
+                tokio::task::yield_now().await;
+            }
             if record.offset < self.at {
                 continue;
             }
@@ -235,7 +245,7 @@ async fn fetch(
             if stretch.is_done() {
                 break;
             }
-            stretch.take(&batch, show);
+            stretch.take(&batch, show).await;
         }
     }
     Ok(())
@@ -247,7 +257,7 @@ mod tests {
     use crate::wire::records::BatchBuilder;
 
     /// Reads `range` of a partition with the offsets 0 to 9, five in each batch. The shown offsets, and the edge.
-    fn read(range: Range<Offset>, direction: Direction, most: usize) -> (Vec<Value>, Offset) {
+    async fn read(range: Range<Offset>, direction: Direction, most: usize) -> (Vec<Value>, Offset) {
         let mut stretch = Stretch::new(0, range, direction, most);
         for base in [0, 5] {
             let mut batch = BatchBuilder::new().base_offset(base);
@@ -256,31 +266,33 @@ mod tests {
             let batch = split(&bytes).next().expect("there is one").expect("it is whole");
             if !stretch.is_done() && batch.header().next_offset() > stretch.at {
                 // Every second record is wanted.
-                stretch.take(&batch, &|_, record| {
-                    (record.offset % 2 == 0).then(|| json!(record.offset))
-                });
+                stretch
+                    .take(&batch, &|_, record| {
+                        (record.offset % 2 == 0).then(|| json!(record.offset))
+                    })
+                    .await;
             }
         }
         let edge = stretch.edge();
         (stretch.into_records().collect(), edge)
     }
 
-    #[test]
-    fn a_search_goes_on_where_it_has_ended() {
+    #[tokio::test]
+    async fn a_search_goes_on_where_it_has_ended() {
         use Direction::{Back, Forth};
         let values = |all: &[Offset]| all.iter().map(|offset| json!(offset)).collect::<Vec<_>>();
-        assert_eq!(read(0..10, Forth, 9), (values(&[0, 2, 4, 6, 8]), 10));
-        assert_eq!(read(0..10, Forth, 2), (values(&[0, 2]), 3));
-        assert_eq!(read(3..7, Forth, 9), (values(&[4, 6]), 7));
-        assert_eq!(read(0..10, Back, 9), (values(&[0, 2, 4, 6, 8]), 0));
-        assert_eq!(read(0..10, Back, 2), (values(&[6, 8]), 6));
-        assert_eq!(read(3..7, Back, 2), (values(&[4, 6]), 3));
+        assert_eq!(read(0..10, Forth, 9).await, (values(&[0, 2, 4, 6, 8]), 10));
+        assert_eq!(read(0..10, Forth, 2).await, (values(&[0, 2]), 3));
+        assert_eq!(read(3..7, Forth, 9).await, (values(&[4, 6]), 7));
+        assert_eq!(read(0..10, Back, 9).await, (values(&[0, 2, 4, 6, 8]), 0));
+        assert_eq!(read(0..10, Back, 2).await, (values(&[6, 8]), 6));
+        assert_eq!(read(3..7, Back, 2).await, (values(&[4, 6]), 3));
         // It could not be read to its end.
-        assert_eq!(read(3..20, Back, 2), (Vec::new(), 20));
+        assert_eq!(read(3..20, Back, 2).await, (Vec::new(), 20));
     }
 
-    #[test]
-    fn a_search_goes_on_behind_a_damaged_batch() {
+    #[tokio::test]
+    async fn a_search_goes_on_behind_a_damaged_batch() {
         let mut batch = BatchBuilder::new();
         (0..5).for_each(|_| batch.append(0, None, Some(b"x")));
         let mut bytes = batch.build().to_vec();
@@ -288,7 +300,7 @@ mod tests {
         bytes[22] = 1;
         let batch = split(&bytes).next().expect("there is one").expect("its header is whole");
         let mut stretch = Stretch::new(0, 0..9, Direction::Forth, 1);
-        stretch.take(&batch, &|_, _| None);
+        stretch.take(&batch, &|_, _| None).await;
         assert_eq!(stretch.edge(), 5);
         assert_eq!(stretch.into_records().filter(|record| record["error"].is_string()).count(), 1);
     }

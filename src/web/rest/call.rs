@@ -12,14 +12,16 @@ use tokio::time::Instant;
 use super::Shared;
 use super::clients::Lease;
 use super::failure::Failure;
-use super::room::{BODY_MAX, Rooms};
+use super::room::BODY_MAX;
 use crate::api::schemas::Caller;
-use crate::http::{Body, Head, Peer, Reply, unescaped};
+use crate::door::logins::Login;
+use crate::door::ticket::Ticket;
+use crate::http::{Body, Head, Reply, unescaped};
 
 /// The media types of version 3 and of version 2.
 const JSON: &str = "application/json";
 const V2: &str = "application/vnd.kafka.v2+json";
-/// How long a stream of records may last. The user's log-in is checked only at its start.
+/// How long a stream of records may last.
 pub(super) const STREAM_MAX: Duration = Duration::from_secs(3_600);
 /// The byte order mark that some editors put before JSON.
 pub(super) const BOM: &[u8] = "\u{feff}".as_bytes();
@@ -28,24 +30,14 @@ pub(super) const BOM: &[u8] = "\u{feff}".as_bytes();
 pub(super) struct Call<'a> {
     pub(super) shared: &'a Rc<Shared>,
     pub(super) head: &'a Head,
-    pub(super) peer: Peer,
+    pub(super) ticket: Ticket,
     pub(super) caller: &'a Caller,
+    pub(super) login: Rc<Login>,
     pub(super) base_url: &'a str,
     pub(super) body: Vec<u8>,
 }
 
 impl<'a> Call<'a> {
-    /// A call whose body is not read yet.
-    pub(super) const fn new(
-        shared: &'a Rc<Shared>,
-        head: &'a Head,
-        peer: Peer,
-        caller: &'a Caller,
-        base_url: &'a str,
-    ) -> Self {
-        Self { shared, head, peer, caller, base_url, body: Vec::new() }
-    }
-
     pub(super) fn method(&self) -> &'a str {
         if self.head.method == "HEAD" { "GET" } else { &self.head.method }
     }
@@ -53,12 +45,6 @@ impl<'a> Call<'a> {
     /// The parts of the path, without their escapes.
     pub(super) fn segments(&self) -> Vec<String> {
         self.head.path.trim_matches('/').split('/').map(unescaped).collect()
-    }
-
-    /// The media type of the answer, unless that has its own.
-    pub(super) fn media_type(&self) -> &'static str {
-        let is_v3 = self.head.path.starts_with("/v3") || self.head.path.starts_with("/kafka");
-        if is_v3 || self.head.header("Accept") == Some(JSON) { JSON } else { V2 }
     }
 
     /// The media type of the body, without its parameters.
@@ -69,9 +55,7 @@ impl<'a> Call<'a> {
     /// Refuses the requests that a page of another site can have a browser send without an `Origin`: those for an
     /// image, which would take a consumer's records, and in old browsers those of a form.
     pub(super) fn check_browser(&self) -> Result<(), Failure> {
-        let is_foreign =
-            matches!(self.head.header("Sec-Fetch-Site"), Some("cross-site" | "same-site"));
-        if is_foreign && self.head.header("Origin").is_none() {
+        if self.head.is_from_other_site() && self.head.header("Origin").is_none() {
             return Err(Failure::new(Failure::DENIED, "A page of another site may not ask this."));
         }
         match self
@@ -116,6 +100,12 @@ impl<'a> Call<'a> {
     pub(super) async fn client(&self) -> Result<Lease, Failure> {
         self.shared.clients.lease(self.caller).await
     }
+}
+
+/// The media type of the answer, unless that has its own.
+pub(super) fn media_type(head: &Head) -> &'static str {
+    let is_v3 = head.path.starts_with("/v3") || head.path.starts_with("/kafka");
+    if is_v3 || head.header("Accept") == Some(JSON) { JSON } else { V2 }
 }
 
 pub(super) fn no_body() -> Failure {
@@ -164,13 +154,16 @@ impl Answer {
         Self { status: 200, content: Content::Pieces(pieces), media_type: None, sent: None }
     }
 
-    pub(super) fn into_reply(self, usual_type: &'static str, rooms: &Rooms) -> Reply {
-        let mut room = rooms.empty();
-        let (body, time_max) = match self.content {
-            Content::Pieces(pieces) => (Body::streamed(pieces), STREAM_MAX + 3 * BODY_MAX),
-            Content::Whole(body) => match room.grow_to(body.len()) {
-                Ok(()) => (Body::whole(body).holding(room), BODY_MAX),
-                Err(failure) => return Self::from(failure).into_reply(usual_type, rooms),
+    /// Only a short refusal has no ticket.
+    pub(super) fn into_reply(self, usual_type: &'static str, ticket: Option<Ticket>) -> Reply {
+        let (body, time_max) = match (self.content, ticket) {
+            (Content::Pieces(pieces), ticket) => {
+                (Body::streamed(pieces).holding(ticket), STREAM_MAX + 3 * BODY_MAX)
+            }
+            (Content::Whole(body), None) => (Body::whole(body), BODY_MAX),
+            (Content::Whole(body), Some(ticket)) => match ticket.send(body) {
+                Some(body) => (body, BODY_MAX),
+                None => return Self::from(Failure::busy()).into_reply(usual_type, None),
             },
         };
         let headers = [

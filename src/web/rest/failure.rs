@@ -5,6 +5,7 @@ use serde_json::{Value, json};
 use crate::catalog::Refusal;
 use crate::client::ClientError;
 use crate::client::consumer::ConsumerError;
+use crate::door::logins;
 use crate::error::ErrorCode;
 
 /// Longer messages are cut: they may quote the request.
@@ -61,6 +62,15 @@ impl Failure {
 
     pub(super) fn to_json(&self) -> Value {
         json!({"error_code": self.code, "message": self.message})
+    }
+}
+
+impl From<logins::Refusal> for Failure {
+    fn from(refusal: logins::Refusal) -> Self {
+        match refusal {
+            logins::Refusal::Wrong => Self::new(40101, "The login counts no more. Log in again."),
+            logins::Refusal::Unavailable => Self::passing("The login cannot be checked now."),
+        }
     }
 }
 

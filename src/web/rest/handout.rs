@@ -12,13 +12,17 @@ use super::failure::Failure;
 use super::payload::{BASE64, Embedded};
 use crate::catalog::{Part, Readers, Refusal, Source as _, Style};
 use crate::client::consumer::Chunk;
+use crate::http::Job;
 use crate::local_registry::{Schemas, framed};
 use crate::schema::framing::{Frame, SchemaId};
 use crate::types::Offset;
 use crate::wire::records::Record;
 
-/// The most that a batch may unpack to.
+/// The most that a batch may unpack to: on a node of 512 MiB, and on any.
+const UNPACKED_BYTES: usize = 16 << 20;
 const UNPACKED_BYTES_MAX: usize = 64 << 20;
+/// The most JSON of one record on a node of 512 MiB.
+const RECORD_BYTES: usize = 24 << 20;
 /// How many schemas the records of one answer may have.
 const SCHEMAS_MAX: usize = 64;
 
@@ -33,6 +37,15 @@ pub(super) struct Handout {
     pub(super) stop: Option<Failure>,
 }
 
+/// The limits of one answer, in bytes.
+#[derive(Clone, Copy)]
+struct Limits {
+    /// Of its records together, unless there is only one.
+    answer: usize,
+    unpacked: usize,
+    record: usize,
+}
+
 /// The records of `chunks` that fit into `bytes_max`, and at least one.
 pub(super) async fn make(
     schemas: &Schemas,
@@ -40,24 +53,27 @@ pub(super) async fn make(
     form: Embedded,
     bytes_max: usize,
 ) -> Result<Handout, Failure> {
+    let budget = schemas.source.registry.budget();
+    let unpacked = budget.scaled(UNPACKED_BYTES).min(UNPACKED_BYTES_MAX);
+    let limits = Limits { answer: bytes_max, unpacked, record: budget.scaled(RECORD_BYTES) };
     let mut readers = Readers::default();
     if matches!(form, Embedded::Schema(_)) {
         let chunks = chunks.clone();
-        for (topic, part, id) in schemas.source.compute(move || ids(&chunks, bytes_max)).await? {
+        for (topic, part, id) in schemas.source.compute(move || ids(&chunks, limits)).await? {
             if readers.learn(schemas, (&topic, part), id).await.is_err() || readers.is_full() {
                 break;
             }
         }
     }
-    Ok(schemas.source.compute(move || write(&chunks, form, &readers, bytes_max)).await?)
+    Ok(schemas.source.work(move |job| write(&chunks, form, &readers, limits, job)).await?)
 }
 
 /// The ids of the first schemas that the records name, in their order, each with its topic and its part.
-fn ids(chunks: &[Chunk], bytes_max: usize) -> Vec<(String, Part, SchemaId)> {
+fn ids(chunks: &[Chunk], limits: Limits) -> Vec<(String, Part, SchemaId)> {
     let (mut ids, mut bytes): (Vec<(&str, Part, SchemaId)>, _) = (Vec::new(), 0);
     for chunk in chunks {
         // The writing meets a damaged chunk too, and reports it.
-        let _ = chunk.records_within(UNPACKED_BYTES_MAX, |_, record| {
+        let _ = chunk.records_within(limits.unpacked, |_, record| {
             for part in [Part::Key, Part::Value] {
                 let frame =
                     framed(record, part).and_then(|(header, data)| Frame::read(header, data).ok());
@@ -67,34 +83,43 @@ fn ids(chunks: &[Chunk], bytes_max: usize) -> Vec<(String, Part, SchemaId)> {
                 }
             }
             bytes += record.size_in_bytes;
-            if ids.len() >= SCHEMAS_MAX || bytes > bytes_max {
+            if ids.len() >= SCHEMAS_MAX || bytes > limits.answer {
                 ControlFlow::Break(())
             } else {
                 ControlFlow::Continue(())
             }
         });
-        if ids.len() >= SCHEMAS_MAX || bytes > bytes_max {
+        if ids.len() >= SCHEMAS_MAX || bytes > limits.answer {
             break;
         }
     }
     ids.into_iter().map(|(topic, part, id)| (topic.to_owned(), part, id)).collect()
 }
 
-fn write(chunks: &[Chunk], form: Embedded, readers: &Readers, bytes_max: usize) -> Handout {
+fn write(
+    chunks: &[Chunk],
+    form: Embedded,
+    readers: &Readers,
+    limits: Limits,
+    job: &Job,
+) -> Handout {
     let mut handout = Handout::default();
     for chunk in chunks {
         let (place, topic) = (&chunk.place, json!(chunk.place.topic));
         let (mut end, mut is_cut) = (chunk.position, false);
-        let read = chunk.records_within(UNPACKED_BYTES_MAX, |_, record| {
+        let read = chunk.records_within(limits.unpacked, |_, record| {
             let (partition, offset) = (place.partition, record.offset);
-            let part = |part| content(record, (&place.topic, part), form, readers).map_err(|why| unreadable(chunk, part, offset, &why));
+            let part = |part| {
+                let json = content(record, (&place.topic, part), form, readers, limits.record / 2);
+                json.map_err(|why| unreadable(chunk, part, offset, &why))
+            };
             let text = part(Part::Key).and_then(|key| {
                 let value = part(Part::Value)?;
                 Ok(format!(r#"{{"topic":{topic},"key":{key},"value":{value},"partition":{partition},"offset":{offset}}}"#))
             });
             match text {
                 Ok(text) if handout.records.is_empty() => handout.records = text.into_bytes(),
-                Ok(text) if handout.records.len() + text.len() < bytes_max => {
+                Ok(text) if handout.records.len() + text.len() < limits.answer && !job.is_over() => {
                     handout.records.push(b',');
                     handout.records.extend_from_slice(text.as_bytes());
                 }
@@ -125,9 +150,19 @@ fn content(
     (topic, part): (&str, Part),
     form: Embedded,
     readers: &Readers,
+    bytes_max: usize,
 ) -> Result<String, Refusal> {
     let Some((header, data)) = framed(record, part) else { return Ok("null".to_owned()) };
-    Ok(match form {
+    let check = |bytes: usize| match bytes <= bytes_max {
+        true => Ok(()),
+        false => Err(Refusal::invalid(format!("its JSON has more than {} MiB", bytes_max >> 20))),
+    };
+    // A control character takes six bytes in a string.
+    let may_be_text =
+        form == Embedded::Text || matches!((form, part), (Embedded::Schema(_), Part::Key));
+    let controls = if may_be_text { data.iter().filter(|byte| **byte < b' ').count() } else { 0 };
+    check(data.len() + 5 * controls)?;
+    let json = match form {
         Embedded::Binary => format!("\"{}\"", BASE64.encode(data)),
         Embedded::Json => {
             let json = serde_json::from_slice::<&RawValue>(data);
@@ -146,7 +181,8 @@ fn content(
             }
             _ => readers.decode((topic, part), header, data, Style::Exact)?.value.to_string(),
         },
-    })
+    };
+    check(json.len()).map(|()| json)
 }
 
 fn unreadable(chunk: &Chunk, part: Part, offset: Offset, why: &Refusal) -> Failure {
@@ -164,6 +200,8 @@ fn unreadable(chunk: &Chunk, part: Part, offset: Offset, why: &Refusal) -> Failu
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
     use crate::types::TopicPartition;
     use crate::wire::records::BatchBuilder;
@@ -175,7 +213,20 @@ mod tests {
     }
 
     fn json(chunks: &[Chunk], bytes_max: usize) -> Handout {
-        write(chunks, Embedded::Json, &Readers::default(), bytes_max)
+        shown(chunks, Embedded::Json, bytes_max)
+    }
+
+    fn shown(chunks: &[Chunk], form: Embedded, answer: usize) -> Handout {
+        let limits = Limits { answer, unpacked: 1 << 20, record: 2_000 };
+        write(chunks, form, &Readers::default(), limits, &Job::lasting(Duration::from_secs(3_600)))
+    }
+
+    #[test]
+    fn a_record_that_grows_too_much_is_not_passed() {
+        let made =
+            shown(&[chunk(0, &[&"a".repeat(900), &"\0".repeat(900)])], Embedded::Text, 1 << 20);
+        assert_eq!(made.ends, [1]);
+        assert!(made.stop.expect("it is too large").message.contains("its JSON has more than"));
     }
 
     #[test]

@@ -15,10 +15,11 @@ use super::failure::Failure;
 use super::handout;
 use super::payload::Embedded;
 use super::room::BODY_MAX;
-use crate::client::Cluster;
 use crate::client::consumer::{Chunk, Consumer, ConsumerError, Settings, Start, Subject};
 use crate::client::offsets::{Committer, commit_with_metadata, committed};
-use crate::local_registry::Schemas;
+use crate::client::{ClientError, Cluster};
+use crate::error::ErrorCode;
+use crate::local_registry::{Local, Schemas};
 use crate::types::{Offset, TopicPartition};
 
 /// How long an order waits for the consumer to join its group.
@@ -273,6 +274,13 @@ impl Instance {
                 Err(error) => return drop(reply.send(Err(error.into()))),
             };
             chunks.extend(consumer.take_buffered());
+            // Some were fetched for an earlier call, with the rights of that time.
+            let Local { registry, caller } = &self.schemas.source;
+            if chunks.iter().any(|chunk| !registry.may_read(caller, &chunk.place.topic)) {
+                settle(consumer, chunks, &[]);
+                let denied = ClientError::Api(ErrorCode::TopicAuthorizationFailed.into());
+                return drop(reply.send(Err(denied.into())));
+            }
             if !chunks.is_empty() {
                 let making = handout::make(&self.schemas, chunks.clone(), self.form, bytes_max);
                 let made = consumer.run_while_heartbeating(making).await;
@@ -282,7 +290,7 @@ impl Instance {
                 });
                 if !made.records.is_empty() {
                     let has_left = consumer
-                        .run_while_heartbeating(deliver(&made.records, self.form, reply))
+                        .run_while_heartbeating(deliver(made.records, self.form, reply))
                         .await;
                     return settle(consumer, chunks, if has_left { &made.ends } else { &[] });
                 }
@@ -322,9 +330,11 @@ async fn assigned(consumer: &mut Consumer) -> Result<Option<Vec<TopicPartition>>
 }
 
 /// Answers with records. Whether all of the answer has left.
-async fn deliver(records: &[u8], form: Embedded, reply: Reply) -> bool {
+async fn deliver(mut records: Vec<u8>, form: Embedded, reply: Reply) -> bool {
     let (sent, has_left) = oneshot::channel();
-    let mut answer = Answer::new(200, [&b"["[..], records, b"]"].concat());
+    records.insert(0, b'[');
+    records.push(b']');
+    let mut answer = Answer::new(200, records);
     (answer.media_type, answer.sent) = (Some(form.names().1), Some(sent));
     drop(reply.send(Ok(answer)));
     matches!(timeout(2 * BODY_MAX, has_left).await, Ok(Ok(())))

@@ -10,6 +10,7 @@
 //!
 //! - A record is reported as written only when all replicas in sync have it. A retry never writes it twice.
 //! - A consumer instance moves on only behind records whose answer has left. Only its user can reach it.
+//! - A stream and an instance end with the login of their user.
 //! - Bodies, answers, connections to brokers and instances are bounded. Schemas work on other threads.
 
 mod call;
@@ -31,19 +32,24 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use crate::api::schemas::{Caller, Registry};
-use crate::catalog::Cache;
 use crate::clock::Clock;
 use crate::config::Config;
+use crate::door::Door;
+use crate::door::logins::Login;
+use crate::door::ticket::{Ticket, cost};
 use crate::http::{Head, Reply, Upload};
 use crate::local_registry::{self, Schemas};
+use crate::schema::values_in;
 use call::{Answer, Call};
 use clients::Clients;
 use failure::Failure;
-use room::Rooms;
+use room::{BODY_BYTES_MAX, BODY_MAX};
 use v2::consumers::Instances;
 
 /// How long a call may take after its body has come.
 const CALL_MAX: Duration = Duration::from_secs(90);
+/// The most values in a call without records.
+const VALUES_MAX: usize = 100_000;
 /// The longest name with a port that there can be.
 const HOST_BYTES_MAX: usize = 260;
 
@@ -52,31 +58,31 @@ pub(crate) struct Rest(Rc<Shared>);
 
 /// The parts that calls share with streams, which outlive them.
 struct Shared {
+    door: Rc<Door>,
     registry: Registry,
     config: Arc<Config>,
     clock: Clock,
-    cache: Cache,
     clients: Rc<Clients>,
-    rooms: Rooms,
     instances: Instances,
 }
 
 impl Shared {
     fn schemas(&self, caller: &Caller) -> Schemas {
-        local_registry::schemas(&self.registry, caller, &self.cache)
+        local_registry::schemas(&self.registry, caller)
     }
 }
 
 impl Rest {
-    pub(crate) fn new(registry: Registry, config: Arc<Config>, clock: Clock) -> Self {
+    pub(crate) fn new(door: Rc<Door>) -> Self {
+        let registry = door.spec.registry.clone();
+        let config = registry.context().config.load_full();
         Self(Rc::new(Shared {
             clients: Clients::start(registry.clone()),
-            instances: Instances::new(&config),
-            cache: Cache::default(),
-            rooms: Rooms::default(),
+            instances: Instances::new(&config, registry.budget().memory()),
+            clock: registry.context().clock.clone(),
+            door,
             registry,
             config,
-            clock,
         }))
     }
 
@@ -85,31 +91,37 @@ impl Rest {
         matches!(path.split('/').nth(1), Some("v3" | "kafka" | "topics" | "consumers" | "brokers"))
     }
 
-    /// Answers a request of `caller`. `protocol` is `http` or `https`.
+    /// Answers a request of `caller`.
     pub(crate) async fn answer(
         &self,
         head: &Head,
         upload: Upload,
         caller: &Caller,
-        protocol: &str,
+        login: Rc<Login>,
     ) -> Reply {
+        let protocol = if self.0.door.spec.tls.is_some() { "https" } else { "http" };
         // The addresses in answers are those by which the caller has come, perhaps through a proxy that adds TLS.
         let protocol =
             head.header("X-Forwarded-Proto").filter(|name| *name == "https").unwrap_or(protocol);
         let host =
             head.header("Host").filter(|host| host.len() <= HOST_BYTES_MAX).unwrap_or("localhost");
         let base_url = format!("{protocol}://{host}");
-        let call = Call::new(&self.0, head, upload.peer(), caller, &base_url);
-        let media_type = call.media_type();
+        let media_type = call::media_type(head);
+        let ticket = Ticket::take(self.0.registry.share(caller), upload.peer()).await;
+        let Some(ticket) = ticket else {
+            return Answer::from(Failure::busy()).into_reply(media_type, None);
+        };
+        let (shared, body) = (&self.0, Vec::new());
+        let mut call = Call { shared, head, ticket, caller, login, base_url: &base_url, body };
         let outcome = match self.0.config.rest_enable() {
-            true => Box::pin(route(call, upload)).await,
+            true => Box::pin(route(&mut call, upload)).await,
             false => Err(Failure::new(404, "Records over HTTP are off here: rest.enable=false.")),
         };
-        outcome.unwrap_or_else(Answer::from).into_reply(media_type, &self.0.rooms)
+        outcome.unwrap_or_else(Answer::from).into_reply(media_type, Some(call.ticket))
     }
 }
 
-async fn route(mut call: Call<'_>, upload: Upload) -> Result<Answer, Failure> {
+async fn route(call: &mut Call<'_>, upload: Upload) -> Result<Answer, Failure> {
     let segments = call.segments();
     let path: Vec<&str> = segments.iter().map(String::as_str).collect();
     let of_v3 = match &path[..] {
@@ -120,17 +132,27 @@ async fn route(mut call: Call<'_>, upload: Upload) -> Result<Answer, Failure> {
     if let ("POST", Some(["clusters", cluster, "topics", topic, "records"])) =
         (call.method(), of_v3)
     {
-        v3::check_cluster(&call, cluster)?;
-        return v3::produce::stream(&call, topic, upload).await;
+        v3::check_cluster(call, cluster)?;
+        return v3::produce::stream(call, topic, upload).await;
     }
-    let mut room = call.shared.rooms.empty();
-    call.body = room.read(upload).await?;
+    call.body = call.ticket.read(upload, BODY_BYTES_MAX, BODY_MAX).await?;
+    let values = values_in(&call.body);
+    let has_records = matches!(path[..], ["topics", ..] | [.., "records:batch"]);
+    if values > VALUES_MAX && !has_records {
+        return Err(Failure::new(413, format!("This call may have at most {VALUES_MAX} values.")));
+    }
+    if !call.ticket.reserve(cost(call.body.len(), values)).await {
+        return Err(Failure::busy());
+    }
+    let call = &*call;
     let answering = async {
         match of_v3 {
-            Some(path) => Box::pin(v3::route(&call, path)).await,
-            None => Box::pin(v2::route(&call, &path)).await,
+            Some(path) => Box::pin(v3::route(call, path)).await,
+            None => Box::pin(v2::route(call, &path)).await,
         }
     };
     let late = |_| Failure::passing("The call has taken too long. Its changes may have been made.");
-    timeout(CALL_MAX, answering).await.map_err(late)?
+    let gone =
+        || Failure::new(408, "The client has closed its connection. Changes may have been made.");
+    call.ticket.while_wanted(timeout(CALL_MAX, answering)).await.ok_or_else(gone)?.map_err(late)?
 }

@@ -1,17 +1,16 @@
 //! Keys and values as they stand in JSON, and their bytes in a record.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use base64::Engine;
 use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use serde_json::value::RawValue;
-use tokio::time::Instant;
 
 use super::failure::Failure;
 use crate::catalog::{Part, Writer};
-use crate::schema::Format;
+use crate::http::{Held, Job};
+use crate::schema::{Format, Quoting, values_in};
 
 /// Base64 that is read with its padding or without.
 pub(super) const BASE64: GeneralPurpose = GeneralPurpose::new(
@@ -20,29 +19,30 @@ pub(super) const BASE64: GeneralPurpose = GeneralPurpose::new(
 );
 /// The size of the records of one call. With the defaults of a schema they can be far larger than their JSON.
 const ENCODED_BYTES_MAX: usize = 16 << 20;
-/// How long they may take. A schema bounds only the work for each, and the end of a call does not stop its thread.
-const ENCODING_MAX: Duration = Duration::from_secs(20);
 /// The number of values in a key or a value with a schema. Each takes about a hundred bytes while it is encoded.
 const VALUES_MAX: usize = 500_000;
+/// The memory of a header besides its bytes.
+const HEADER_BYTES: usize = 128;
 
-/// The size and the time that the records of one call have taken.
+/// The memory that the records of one call have taken.
 pub(super) struct Effort {
     bytes: usize,
-    end: Instant,
+    /// The part of them that goes beyond their JSON, and the memory for it.
+    grown: usize,
+    room: Held,
 }
 
 impl Effort {
-    pub(super) fn begin() -> Self {
-        Self { bytes: 0, end: Instant::now() + ENCODING_MAX }
+    pub(super) const fn begin(room: Held) -> Self {
+        Self { bytes: 0, grown: 0, room }
     }
 
-    /// Whether another record may follow.
-    fn check(&self) -> Result<(), Failure> {
+    /// Whether another record may follow. A schema bounds only the work for each.
+    pub(super) fn check(&self, job: &Job) -> Result<(), Failure> {
         if self.bytes > ENCODED_BYTES_MAX {
-            let limit = ENCODED_BYTES_MAX >> 20;
-            return Err(Failure::new(413, format!("The records of a call may have {limit} MiB.")));
+            return Err(too_large());
         }
-        if Instant::now() >= self.end {
+        if job.is_over() {
             return Err(Failure::new(
                 413,
                 "The records take too long to encode. Send fewer at a time.",
@@ -50,6 +50,25 @@ impl Effort {
         }
         Ok(())
     }
+
+    /// Counts `bytes` that were made of `json` bytes.
+    fn count(&mut self, bytes: usize, json: usize) -> Result<(), Failure> {
+        let grown = self.grown + bytes.saturating_sub(json);
+        self.bytes += bytes;
+        if !self.room.try_grow_to(grown) {
+            return Err(if grown > ENCODED_BYTES_MAX { too_large() } else { Failure::busy() });
+        }
+        self.grown = grown;
+        Ok(())
+    }
+
+    pub(super) fn count_headers(&mut self, count: usize) -> Result<(), Failure> {
+        self.count(count * HEADER_BYTES, 0)
+    }
+}
+
+fn too_large() -> Failure {
+    Failure::new(413, format!("The records of a call may have {} MiB.", ENCODED_BYTES_MAX >> 20))
 }
 
 /// The form of a key or a value in JSON.
@@ -131,7 +150,6 @@ impl Encoder {
         effort: &mut Effort,
     ) -> Result<Option<Vec<u8>>, Failure> {
         let Some(json) = json.map(RawValue::get) else { return Ok(None) };
-        effort.check()?;
         let wrong = |why: &str| Failure::wrong(format!("The {} {why}", part.name()));
         let text = || serde_json::from_str::<String>(json).ok();
         let bytes = match self {
@@ -149,7 +167,7 @@ impl Encoder {
                     format!("A {part} needs {part}_schema or {part}_schema_id."),
                 ));
             }
-            Self::Schema(_) if values_in(json) > VALUES_MAX => {
+            Self::Schema(_) if values_in(json.as_bytes()) > VALUES_MAX => {
                 let part = part.name();
                 return Err(Failure::new(
                     413,
@@ -160,27 +178,8 @@ impl Encoder {
                 .encode(json.as_bytes())
                 .map_err(|why| wrong(&format!("does not fit its schema: {why}")))?,
         };
-        effort.bytes += bytes.len();
+        effort.count(bytes.len(), json.len())?;
         Ok(Some(bytes))
-    }
-}
-
-/// Follows JSON byte by byte, to tell its structure from the content of its strings.
-#[derive(Default)]
-pub(super) struct Quoting {
-    is_inside: bool,
-    is_escaped: bool,
-}
-
-impl Quoting {
-    /// Whether the next byte belongs to a string.
-    pub(super) const fn covers(&mut self, byte: u8) -> bool {
-        let was_inside = self.is_inside;
-        if byte == b'"' && !self.is_escaped {
-            self.is_inside = !was_inside;
-        }
-        self.is_escaped = was_inside && byte == b'\\' && !self.is_escaped;
-        was_inside || self.is_inside
     }
 }
 
@@ -190,20 +189,21 @@ fn compact(json: &str) -> Vec<u8> {
     json.bytes().filter(|byte| quoting.covers(*byte) || !byte.is_ascii_whitespace()).collect()
 }
 
-/// About the number of values in JSON.
-fn values_in(json: &str) -> usize {
-    let mut quoting = Quoting::default();
-    json.bytes().filter(|byte| !quoting.covers(*byte) && b",[{".contains(byte)).count()
-}
-
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
+    use crate::http::Budget;
+
+    fn effort() -> Effort {
+        Effort::begin(Budget::new(0).share("a").answers())
+    }
 
     fn encode(form: Embedded, json: &str) -> Result<Option<String>, u32> {
         let json: Option<&RawValue> = serde_json::from_str(json).expect("it is JSON");
         let bytes = Encoder::Plain(form)
-            .encode(Part::Value, json, &mut Effort::begin())
+            .encode(Part::Value, json, &mut effort())
             .map_err(|failure| failure.code)?;
         Ok(bytes.map(|bytes| String::from_utf8(bytes).expect("it is text")))
     }
@@ -228,10 +228,11 @@ mod tests {
     }
 
     #[test]
-    fn values_and_time_are_counted() {
-        assert_eq!(values_in(r#"{"a":[1,2],"b":",[{"}"#), 4);
-        assert_eq!(Effort::begin().check(), Ok(()));
-        let late = Effort { bytes: 0, end: Instant::now() };
-        assert_eq!(late.check().map_err(|failure| failure.code), Err(413));
+    fn time_and_headers_are_counted() {
+        let (mut effort, job) = (effort(), Job::lasting(Duration::from_secs(3_600)));
+        assert_eq!(effort.check(&job), Ok(()));
+        assert_eq!(effort.check(&Job::lasting(Duration::ZERO)).map_err(|it| it.code), Err(413));
+        assert_eq!(effort.count_headers(ENCODED_BYTES_MAX / HEADER_BYTES + 1), Ok(()));
+        assert_eq!(effort.check(&job).map_err(|failure| failure.code), Err(413));
     }
 }

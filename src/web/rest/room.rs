@@ -1,25 +1,20 @@
-//! The memory that bodies of requests and answers may take together. An announced size costs none of it.
+//! The limits of a body: its size, its time, and the length of its lists.
 
 use std::fmt;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use serde::de::{Error as _, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, timeout_at};
 
 use super::failure::Failure;
-use crate::http::Upload;
+use crate::http::{Unread, Upload};
 
 /// The longest body of a request, and the longest record in a stream.
 pub(super) const BODY_BYTES_MAX: usize = 8 << 20;
 /// How long a body may take.
 pub(super) const BODY_MAX: Duration = Duration::from_secs(60);
-const ALL_BYTES_MAX: usize = 128 << 20;
-/// Each call may use this much without asking, so that large ones never lock small ones out.
-const FREE_BYTES: usize = 64 << 10;
 
 /// The most entries of a list in a request. Each takes far more memory than its JSON, and gets an answer.
 const ENTRIES_MAX: usize = 10_000;
@@ -53,52 +48,15 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for Few<T> {
     }
 }
 
-/// All of that memory.
-pub(super) struct Rooms(Arc<Semaphore>);
-
-/// One call's share of it.
-pub(super) struct Room {
-    all: Arc<Semaphore>,
-    taken: Option<OwnedSemaphorePermit>,
-}
-
-impl Default for Rooms {
-    fn default() -> Self {
-        Self(Arc::new(Semaphore::new(ALL_BYTES_MAX)))
-    }
-}
-
-impl Rooms {
-    pub(super) fn empty(&self) -> Room {
-        Room { all: self.0.clone(), taken: None }
-    }
-}
-
-impl Room {
-    /// Makes it large enough for `bytes`.
-    pub(super) fn grow_to(&mut self, bytes: usize) -> Result<(), Failure> {
-        let has = FREE_BYTES + self.taken.as_ref().map_or(0, OwnedSemaphorePermit::num_permits);
-        let lacks = u32::try_from(bytes.saturating_sub(has)).unwrap_or(u32::MAX);
-        if lacks > 0 {
-            let mut more =
-                self.all.clone().try_acquire_many_owned(lacks).map_err(|_| Failure::busy())?;
-            self.taken.take().into_iter().for_each(|taken| more.merge(taken));
-            self.taken = Some(more);
+impl From<Unread> for Failure {
+    fn from(unread: Unread) -> Self {
+        match unread {
+            Unread::TooLong => too_long(),
+            Unread::TooSlow => too_slow(),
+            Unread::Broken => Self::wrong("The body of the request breaks off."),
+            Unread::Busy => Self::busy(),
+            Unread::Encoding(why) => Self::wrong(why),
         }
-        Ok(())
-    }
-
-    /// Reads a whole body.
-    pub(super) async fn read(&mut self, mut upload: Upload) -> Result<Vec<u8>, Failure> {
-        let (mut body, end) = (Vec::new(), Instant::now() + BODY_MAX);
-        while let Some(piece) = piece(&mut upload, end).await.ok_or_else(too_slow)?? {
-            if body.len() + piece.len() > BODY_BYTES_MAX {
-                return Err(too_long());
-            }
-            self.grow_to(body.len() + piece.len())?;
-            body.extend_from_slice(&piece);
-        }
-        Ok(body)
     }
 }
 
@@ -108,7 +66,7 @@ pub(super) async fn piece(
     end: Instant,
 ) -> Option<Result<Option<Bytes>, Failure>> {
     let piece = timeout_at(end, upload.piece()).await.ok()?;
-    Some(piece.map_err(|_| Failure::wrong("The body of the request breaks off.")))
+    Some(piece.map_err(Failure::from))
 }
 
 pub(super) fn too_long() -> Failure {
@@ -123,23 +81,4 @@ pub(super) fn too_long() -> Failure {
 
 pub(super) fn too_slow() -> Failure {
     Failure::new(408, "The body of the request takes too long.")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn small_calls_go_on_when_large_ones_have_taken_all() {
-        let rooms = Rooms::default();
-        let mut large = rooms.empty();
-        assert!(
-            large.grow_to(ALL_BYTES_MAX / 2).is_ok()
-                && large.grow_to(ALL_BYTES_MAX + FREE_BYTES).is_ok()
-        );
-        assert_eq!(rooms.empty().grow_to(FREE_BYTES), Ok(()));
-        assert_eq!(rooms.empty().grow_to(FREE_BYTES + 1), Err(Failure::busy()));
-        drop(large);
-        assert_eq!(rooms.empty().grow_to(ALL_BYTES_MAX), Ok(()));
-    }
 }

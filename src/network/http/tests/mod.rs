@@ -1,4 +1,5 @@
 //! The client against servers that send fixed bytes, and the server against peers that do.
 
 mod client;
+mod listener;
 mod server;

@@ -48,7 +48,7 @@ pub(super) fn versions(call: &Call<'_>, name: &str) -> Result<Value, Fault> {
     Ok(call.target.page(found, ALL)?.map(|one| i64::from(one.number) * sign(one)).collect())
 }
 
-pub(super) fn schemas(call: &Call<'_>) -> Result<Value, Fault> {
+pub(super) fn schemas(call: &Call<'_>) -> Result<String, Fault> {
     let prefix = call.target.name(call.target.value("subjectPrefix").unwrap_or_default());
     let mut aliases: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     for (name, subject) in call.state.aliases().filter(|_| call.target.flag("aliases")) {
@@ -71,20 +71,23 @@ pub(super) fn schemas(call: &Call<'_>) -> Result<Value, Fault> {
         rule_type
             .is_none_or(|kind| version.content.rules.as_ref().is_some_and(|it| it.has_type(kind)))
     });
-    let (mut shown, mut bytes) = (Vec::new(), 0);
-    for version in call.target.page(found, SCHEMAS_MAX)? {
+    // As text: a tree of all of them would take many times as much.
+    let mut shown = String::from("[");
+    for (count, version) in call.target.page(found, SCHEMAS_MAX)?.enumerate() {
+        call.scope.spend(0)?;
         let mut one = call.show_whole(version)?;
         if let Some(names) = aliases.get(&*version.subject) {
             one["aliases"] = json!(names);
         }
-        bytes += one.to_string().len();
-        if bytes > SCHEMAS_BYTES_MAX {
-            let why = format!("The answer is too large: ask with limit={}", shown.len().max(1));
+        let one = one.to_string();
+        if shown.len() + one.len() >= SCHEMAS_BYTES_MAX - 1 {
+            let why = format!("The answer is too large: ask with limit={}", count.max(1));
             return Err(Fault::new(422, why));
         }
-        shown.push(one);
+        shown.extend([if count > 0 { "," } else { "" }, &one]);
     }
-    Ok(shown.into())
+    shown.push(']');
+    Ok(shown)
 }
 
 /// The newest version with this id in each subject.

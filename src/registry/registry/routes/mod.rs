@@ -8,17 +8,24 @@ mod listing;
 mod reading;
 mod registering;
 
+use std::cell::Cell;
+
 use serde_json::{Value, json};
 
-use super::content::{LATEST, Version, show_guid};
+use super::content::{AVRO, LATEST, Version, show_guid};
 use super::fault::Fault;
 use super::json::{self, Object};
 use super::names::{self, GLOBAL};
 use super::parsing::parse_stored;
 use super::records::{Key, Record};
 use super::request::{Answer, Request, Target};
+use super::scope::{Scope, Sender};
 use super::settings::Settings;
 use super::state::State;
+use crate::schema;
+
+/// The most values in a body. Each takes hundreds of bytes when it is parsed.
+const BODY_VALUES_MAX: usize = 50_000;
 
 /// The kinds of permissions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,13 +40,23 @@ pub enum Need {
     Configure,
 }
 
-/// The permissions of a request's sender.
+/// The permissions of a request's sender, and the work that it may cause.
 pub trait Rights {
     /// Whether the sender has the permission for a subject, or with none for the whole registry. This decides the
     /// request.
     fn may(&self, need: Need, subject: Option<&str>) -> bool;
     /// Whether a list may show the subject.
     fn sees(&self, subject: &str) -> bool;
+
+    /// The memory that one schema with its references may take when it is parsed.
+    fn weight_max(&self) -> usize {
+        usize::MAX
+    }
+
+    /// Whether the request may go on with a step that parses schemas of this weight.
+    fn may_spend(&self, _weight: usize) -> bool {
+        true
+    }
 }
 
 /// The facts that are not in the topic.
@@ -62,6 +79,8 @@ pub struct Outcome {
     pub records: Vec<Record>,
     /// Whether the request has failed for lack of something that a newer state may have.
     pub is_miss: bool,
+    /// Whether it has failed because it might do no more work.
+    pub is_cut_short: bool,
     /// The number of versions that they add.
     pub registered: u64,
     /// The number of versions that they delete.
@@ -70,19 +89,25 @@ pub struct Outcome {
 
 /// Answers a request. Unless it [is quick](Request::is_quick), this may take long.
 pub fn answer(state: &State, setup: Setup<'_>, rights: &dyn Rights, request: &Request) -> Outcome {
+    let sender = Sender { rights, is_cut_short: Cell::new(false) };
+    let scope = Scope::of(state, &sender);
     let outcome = Target::parse(&request.target).and_then(|target| {
         let target = &target;
         let (records, registered, deleted) = Default::default();
-        let mut call = Call { state, setup, rights, request, target, records, registered, deleted };
+        let mut call =
+            Call { state, scope, setup, rights, request, target, records, registered, deleted };
         let answer = route(&mut call)?;
         call.check_room()?;
         let Call { records, registered, deleted, .. } = call;
-        Ok(Outcome { answer, records, is_miss: false, registered, deleted })
+        Ok(Outcome { answer, records, is_miss: false, is_cut_short: false, registered, deleted })
     });
+    // A search that was cut short has found nothing, and must not be taken for an answer.
+    let is_cut_short = scope.is_cut_short();
+    let outcome = if is_cut_short { Err(Fault::cut_short()) } else { outcome };
     outcome.unwrap_or_else(|fault| {
         let answer = Answer::error(fault.code, &fault.message);
         let is_miss = matches!(fault.code, 40401..=40499 | 42201);
-        Outcome { answer, records: Vec::new(), is_miss, registered: 0, deleted: 0 }
+        Outcome { answer, records: Vec::new(), is_miss, is_cut_short, registered: 0, deleted: 0 }
     })
 }
 
@@ -91,7 +116,7 @@ fn route(call: &mut Call<'_>) -> Result<Answer, Fault> {
     let bare = |text: String| Answer { status: 200, body: text.into_bytes() };
     let value = match (method, parts.as_slice()) {
         ("GET" | "POST", []) => json!({}),
-        ("GET", ["schemas"]) => listing::schemas(call)?,
+        ("GET", ["schemas"]) => return listing::schemas(call).map(bare),
         ("GET", ["schemas", "types"]) => json!(["JSON", "PROTOBUF", "AVRO"]),
         ("GET", ["schemas", "ids", id]) => reading::by_id(call, id)?,
         ("GET", ["schemas", "ids", id, "schema"]) => {
@@ -165,6 +190,7 @@ fn no_tags() -> Fault {
 /// One request on its way.
 struct Call<'a> {
     state: &'a State,
+    scope: Scope<'a>,
     setup: Setup<'a>,
     rights: &'a dyn Rights,
     request: &'a Request,
@@ -182,13 +208,16 @@ impl Call<'_> {
             return Ok(());
         }
         let of = subject.map_or("the registry".to_owned(), |name| format!("the subject '{name}'"));
-        Err(Fault::new(40301, format!("User is denied operation {need:?} on {of}")))
+        Err(Fault::denied(need, &of))
     }
 
     /// The subject that a path means, if the sender has the permission for it.
     fn subject(&self, name: &str, need: Need) -> Result<String, Fault> {
-        let subject = self.state.unaliased(self.target.name(name));
-        self.need(need, &subject)?;
+        let asked = self.target.name(name);
+        let subject = self.state.unaliased(asked.clone());
+        // The usual message would tell where an alias leads.
+        let denied = |_| Fault::denied(need, &format!("the subject '{asked}'"));
+        self.need(need, &subject).map_err(denied)?;
         Ok(subject)
     }
 
@@ -228,6 +257,9 @@ impl Call<'_> {
     fn body(&self) -> Result<Object, Fault> {
         match self.request.body.trim_ascii() {
             b"" | b"null" => Err(Fault::new(422, "The request needs a body")),
+            body if schema::values_in(body) > BODY_VALUES_MAX => Err(Fault::too_large(format!(
+                "a request has at most {BODY_VALUES_MAX} values of JSON"
+            ))),
             body => json::parse(body),
         }
     }
@@ -248,8 +280,15 @@ impl Call<'_> {
 
     /// The text of a version in the form that `format` asks for.
     fn text(&self, version: &Version) -> Result<String, Fault> {
-        match self.target.value("format") {
-            Some(format) => Ok(parse_stored(self.state, version)?.formatted(format)),
+        let applies = |format: &&str| {
+            let format = format.to_ascii_lowercase();
+            matches!(
+                (&*version.content.kind, &*format),
+                (AVRO, "resolved") | ("PROTOBUF", "serialized" | "ignore_extensions")
+            )
+        };
+        match self.target.value("format").filter(applies) {
+            Some(format) => Ok(parse_stored(self.scope, version)?.formatted(format)),
             None => Ok(version.content.text.clone()),
         }
     }

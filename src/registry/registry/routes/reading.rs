@@ -18,8 +18,7 @@ fn readable<'a>(
     let visible = holders.clone().find(|version| call.rights.sees(&version.subject));
     let version = visible.or_else(|| holders.next()).ok_or_else(|| Fault::no_schema(name))?;
     // The usual message would name the subject.
-    let denied =
-        |_| Fault::new(40301, format!("User is denied operation Read on the schema {name}"));
+    let denied = |_| Fault::denied(Need::Read, &format!("the schema {name}"));
     call.need(Need::Read, &version.subject).map_err(denied)?;
     Ok(version)
 }

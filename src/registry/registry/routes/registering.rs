@@ -37,7 +37,7 @@ impl Sent {
             }
         }
         let content = Content::read(&body)?;
-        // Errors, and the schema with its references written in, would show their texts.
+        // The parsing checks the deeper ones.
         for reference in &content.references {
             call.need(Need::Read, &reference.subject_from(subject))?;
         }
@@ -109,11 +109,11 @@ fn look_up_in<'a>(
     with_deleted: bool,
 ) -> Result<Option<&'a Arc<Version>>, Fault> {
     let (state, settings) = (call.state, call.settings(subject));
-    let mut draft = Draft::new(state, subject, content, lenient(call, &settings))?;
+    let mut draft = Draft::new(call.scope, subject, content, lenient(call, &settings))?;
     let versions = state.versions(subject).iter().rev();
     let versions: Vec<_> = versions.filter(|one| with_deleted || !one.is_deleted).collect();
     let find = |draft: &Draft| {
-        draft.find(state, &versions).or_else(|| draft.find_normalized(state, &versions))
+        draft.find(call.scope, &versions).or_else(|| draft.find_normalized(call.scope, &versions))
     };
     if let Some(found) = find(&draft) {
         return Ok(Some(found));
@@ -134,12 +134,15 @@ pub(super) fn check(call: &Call<'_>, name: &str, number: Option<&str>) -> Result
         },
     };
     let (sent, settings) = (Sent::read(call, &subject)?, call.settings(&subject));
-    let found = Draft::new(state, &subject, sent.content, strict(call, &settings))
-        .and_then(|draft| objections(state, &settings, &draft, &earlier));
+    let found = Draft::new(call.scope, &subject, sent.content, strict(call, &settings))
+        .and_then(|draft| objections(call.scope, &settings, &draft, &earlier));
     if !call.target.flag("verbose") {
         return Ok(json!({"is_compatible": found?.is_empty()}));
     }
-    let messages = found.unwrap_or_else(|fault| vec![fault.message]);
+    let messages = match found {
+        Err(fault) if fault.code == Fault::DENIED => return Err(fault),
+        found => found.unwrap_or_else(|fault| vec![fault.message]),
+    };
     Ok(json!({"is_compatible": messages.is_empty(), "messages": messages}))
 }
 
@@ -155,8 +158,9 @@ pub(super) fn register(call: &mut Call<'_>, name: &str) -> Result<Value, Fault> 
     let known: Vec<_> = newest.filter(|version| sent.accepts(version)).collect();
     // A known schema is answered in every mode, even if it would not pass today's checks.
     if !known.is_empty() && !settings.add_to_schemas() && !sent.content.text.trim().is_empty() {
-        let draft = Draft::new(state, &subject, sent.content.clone(), lenient(call, &settings))?;
-        if let Some(version) = draft.find(state, &known) {
+        let draft =
+            Draft::new(call.scope, &subject, sent.content.clone(), lenient(call, &settings))?;
+        if let Some(version) = draft.find(call.scope, &known) {
             return show(call, version);
         }
     }
@@ -164,7 +168,7 @@ pub(super) fn register(call: &mut Call<'_>, name: &str) -> Result<Value, Fault> 
         Ok(draft) => draft,
         Err(fault) => return check_mode(call, &subject, &sent).and(Err(fault)),
     };
-    if let Some(version) = draft.find(state, &known) {
+    if let Some(version) = draft.find(call.scope, &known) {
         return show(call, version);
     }
     let mode = check_mode(call, &subject, &sent)?;
@@ -197,7 +201,7 @@ fn check_mode(call: &Call<'_>, subject: &str, sent: &Sent) -> Result<Mode, Fault
 fn draft(call: &Call<'_>, subject: &str, sent: &Sent, settings: &Settings) -> Result<Draft, Fault> {
     let (state, mut content) = (call.state, sent.content.clone());
     if state.mode_in_effect(subject).imports() {
-        let draft = Draft::new(state, subject, content, lenient(call, settings))?;
+        let draft = Draft::new(call.scope, subject, content, lenient(call, settings))?;
         return Ok(draft.keeping(&sent.content.text));
     }
     let latest = state.version(subject, LATEST, false).map(|version| &*version.content);
@@ -205,7 +209,7 @@ fn draft(call: &Call<'_>, subject: &str, sent: &Sent, settings: &Settings) -> Re
         content = Content { metadata: content.metadata, rules: content.rules, ..latest.clone() };
     }
     complete(&mut content, settings, latest)?;
-    Draft::new(state, subject, content, strict(call, settings))
+    Draft::new(call.scope, subject, content, strict(call, settings))
 }
 
 fn choose_number(call: &Call<'_>, subject: &str, sent: &Sent, mode: Mode) -> Result<i32, Fault> {
@@ -232,7 +236,7 @@ fn check_compatible(
         return call.need(Need::Configure, subject);
     }
     let earlier: Vec<_> = call.state.live(subject).collect();
-    let details = objections(call.state, settings, draft, &earlier)?.join(", ");
+    let details = objections(call.scope, settings, draft, &earlier)?.join(", ");
     if details.is_empty() {
         return Ok(());
     }
@@ -255,7 +259,7 @@ fn choose_id(call: &Call<'_>, subject: &str, sent: &Sent, draft: &Draft) -> Resu
             )));
         }
         let holder = state.with_id(id).iter().find(|version| version.context() == context);
-        return match holder.is_none_or(|holder| draft.find(state, &[holder]).is_some()) {
+        return match holder.is_none_or(|holder| draft.find(call.scope, &[holder]).is_some()) {
             true => Ok(id),
             false => Err(Fault::not_permitted(format!(
                 "Overwrite new schema with id {id} is not permitted: another schema has this id"

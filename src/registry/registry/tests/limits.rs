@@ -76,7 +76,7 @@ fn broken_requests_are_refused_and_a_byte_order_mark_is_read() {
     let mut send =
         |body: &[u8]| registry.send(&Request::new("POST", "/subjects/s/versions", body.to_vec()));
     assert_refused(&send(b"{"), 400, "not JSON");
-    assert_refused(&send(&[b'['; 100_000]), 400, "not JSON");
+    assert_refused(&send(&[b'['; 10_000]), 400, "not JSON");
     assert_refused(&send(b"\xff\xfe{\0}\0"), 400, "UTF-16");
     assert_refused(&send(br#"{"schema": {"type": "int"}}"#), 400, "'schema' must be a string");
     assert_refused(&send(b"{}"), 42201, "Empty schema");

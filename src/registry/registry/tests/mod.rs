@@ -4,6 +4,7 @@ mod contexts;
 mod copies;
 mod limits;
 mod routes;
+mod scopes;
 mod spellings;
 mod topics;
 mod validation;

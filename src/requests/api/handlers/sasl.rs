@@ -15,18 +15,15 @@ use bytes::{BufMut, Bytes, BytesMut};
 use tokio::time::Instant;
 
 use crate::api::answer::{Answer, Outgoing, Pending};
-use crate::api::authentication::Progress;
+use crate::api::authentication::{Attempt, Progress};
 use crate::api::context::{Call, Context, Session};
 use crate::api::measured::Measured;
 use crate::api::table::decode;
 use crate::api::{Refusal, frame};
-use crate::audit::Event;
 use crate::error::ErrorCode;
 use crate::metrics::ApiSlot;
-use crate::sasl::Mechanism;
 use crate::security::listener::FAILURE_DELAY_DEFAULT;
 use crate::security::users::UsersOf;
-use crate::security::vocabulary::OnOneLine;
 use crate::wire::api_key::ApiKey;
 use crate::wire::codec::Reader;
 use crate::wire::messages::sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenticateResponse};
@@ -120,53 +117,14 @@ async fn step(context: &Context, session: &Session, message: &[u8]) -> Result<Pr
     let users = UsersOf { image: context.image(), now_ms: context.clock.now() };
     let now = (Instant::now(), context.clock.now());
     let (mechanism, progress) = session.authentication.step(message, &users, now)?;
-    log(session, mechanism, &progress);
-    record(context, session, mechanism, &progress);
-    match &progress {
-        Progress::Continue(_) => {}
-        Progress::Done { .. } => context.metrics.authentication.succeeded(&session.listener),
-        Progress::Failed(failure) if failure.is_temporary => {}
-        Progress::Failed(_) => context.metrics.authentication.failed(&session.listener),
-    }
+    let outcome = match &progress {
+        Progress::Continue(_) => return Ok(progress),
+        Progress::Done { .. } => Ok(session.principal()),
+        Progress::Failed(failure) => Err(failure),
+    };
+    let Session { listener, peer, host, .. } = session;
+    Attempt { listener, peer, host, mechanism: mechanism.name() }.report(context, outcome);
     Ok(progress)
-}
-
-/// Tells the audit log's topic of the end of a login.
-fn record(context: &Context, session: &Session, mechanism: Mechanism, progress: &Progress) {
-    let (is_allowed, reason) = match progress {
-        Progress::Continue(_) => return,
-        Progress::Done { .. } => (true, String::new()),
-        Progress::Failed(failure) => (false, failure.logged.clone()),
-    };
-    let Some(audit) = context.audit.as_ref().filter(|audit| audit.wants(is_allowed, "")) else {
-        return;
-    };
-    audit.record(Event {
-        timestamp: context.clock.now(),
-        node: context.node_id,
-        event: "authentication",
-        result: Event::result(is_allowed),
-        principal: if is_allowed { session.principal().as_str().to_owned() } else { String::new() },
-        host: session.host.clone(),
-        listener: session.listener.to_string(),
-        request: mechanism.name().to_owned(),
-        reason,
-        ..Event::default()
-    });
-}
-
-fn log(session: &Session, mechanism: Mechanism, progress: &Progress) {
-    let (listener, peer, mechanism) = (&session.listener, session.peer, mechanism.name());
-    match progress {
-        Progress::Continue(_) => {}
-        Progress::Done { .. } => {
-            let principal = OnOneLine(session.principal().as_str());
-            tracing::debug!(%listener, %peer, mechanism, %principal, "logged in");
-        }
-        Progress::Failed(failure) => {
-            tracing::info!(%listener, %peer, mechanism, why = failure.logged, "a login has failed");
-        }
-    }
 }
 
 fn failure_delay(session: &Session) -> Duration {

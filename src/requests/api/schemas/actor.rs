@@ -4,6 +4,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use actix::fut::wrap_future;
@@ -13,7 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::topic::{self, Place};
-use super::writer::{Failure, Writer, Written};
+use super::writer::{Failure, Step, Writer, Written};
 use super::{Asked, CATCH_UP_MAX, JOBS_MAX, envelope, reader};
 use crate::api::context::Context;
 use crate::client::{Connection, Pool, identity};
@@ -111,14 +112,19 @@ struct Changes {
 impl Changes {
     async fn take_jobs(self: Rc<Self>) {
         let (mut queue, mut running) = (self.context.schemas.queue.lock().await, JoinSet::new());
-        while let Some(Job { call, may_forward, reply }) = queue.recv().await {
+        while let Some(Job { call, may_forward, mut reply }) = queue.recv().await {
             while running.try_join_next().is_some() {}
             if running.len() >= JOBS_MAX {
                 running.join_next().await;
             }
             let changes = self.clone();
             running.spawn_local(async move {
-                drop(reply.send(changes.change(&call, may_forward).await))
+                let written = tokio::select! {
+                    biased;
+                    () = reply.closed() => return,
+                    written = changes.change(&call, may_forward) => written,
+                };
+                drop(reply.send(written));
             });
         }
     }
@@ -159,22 +165,37 @@ impl Changes {
         }
         if may_forward && Place::of(context).is_none() {
             // Only a change that will be written creates the topic: a restored one must find the name free.
-            let (asked, node) = (call.clone(), context.clone());
-            let outcome = store.work(move || asked.decide(&node, &Default::default())).await;
+            let outcome = call.work_out(context, Arc::default()).await.ok();
             if let Some(outcome) = outcome.filter(|outcome| outcome.records.is_empty()) {
                 return Ok((outcome.answer, 0));
             }
             topic::create(context).await?;
         }
         match Place::of(context) {
-            Some(place) if place.leader == context.node_id => {
-                self.writer.lock().await.write(context, place, call).await
-            }
+            Some(place) if place.leader == context.node_id => self.write(place, call).await,
             Some(place) if may_forward => {
                 self.check_software(place).await?;
-                envelope::forward(context, &self.pool, place, call).await
+                // The leader answers in order, so others would wait behind it on the common connection.
+                let own = call.is_heavy.load(Ordering::Relaxed).then(|| topic::pool(context));
+                envelope::forward(context, own.as_ref().unwrap_or(&self.pool), place, call).await
             }
             _ => Err(ErrorCode::NotLeaderOrFollower.into()),
+        }
+    }
+
+    /// Has the writer commit a change. A heavy one is decided while others write, and again if they have.
+    async fn write(&self, place: Place, call: &Arc<Asked>) -> Written {
+        let (context, mut decided) = (&self.context, None);
+        loop {
+            let step = self.writer.lock().await.write(context, place, call, decided).await?;
+            let loaded = match step {
+                Step::Done(answer, end) => return Ok((answer, end)),
+                Step::Heavy(loaded) => loaded,
+            };
+            decided = match call.work_out(context, loaded.clone()).await {
+                Ok(outcome) => Some((loaded, outcome)),
+                Err(answer) => return Ok((answer, loaded.next)),
+            };
         }
     }
 

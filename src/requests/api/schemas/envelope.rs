@@ -122,7 +122,7 @@ fn serve(call: Call, reader: Reader) -> Result<Pending, Refusal> {
             (Ok(session), Some(request)) => {
                 let caller =
                     Caller { principal: session.principal().clone(), address: session.peer.ip() };
-                write(&call.context, Asked { caller, request }).await
+                write(&call.context, Asked::new(caller, request)).await
             }
         };
         let response = match answered {

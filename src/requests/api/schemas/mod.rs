@@ -8,7 +8,8 @@
 //! ```
 //!
 //! The module `registry` decides; this one has the waiting. Read this file, then [`actor`] with `reader` and `writer`.
-//! `envelope` is the way between brokers, `rights` maps subjects to ACLs, `topic` creates and guards the topic.
+//! `envelope` is the way between brokers, `rights` maps subjects to ACLs, `effort` bounds the work, and `topic` creates
+//! and guards the topic.
 //!
 //! # Invariants
 //!
@@ -16,10 +17,12 @@
 //!   when the topic is read anew.
 //! - Only the leader of the topic writes, in its leader epoch, one change at a time, by a state that has all its log.
 //! - The broker that has answered a change shows it. Every broker catches up before it says that something is missing.
-//! - Schemas are parsed on the blocking pool, by at most [`WORKERS_MAX`] threads besides the writer.
+//! - Schemas are parsed within their user's share of threads, and only while somebody waits for the answer. The writer
+//!   is held only for light changes, and by one change of a user at a time.
 //! - A broker whose registry nobody uses reads nothing.
 
 pub mod actor;
+mod effort;
 pub(super) mod envelope;
 mod reader;
 mod rights;
@@ -32,22 +35,21 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use tokio::sync::{Mutex, Notify, Semaphore, mpsc, oneshot, watch};
+use tokio::sync::{Mutex, Notify, mpsc, oneshot, watch};
 use tokio::time::timeout;
 
 use super::context::Context;
-use crate::blocking::spawn_blocking;
 use crate::client::{Cluster, Route, Settings};
+use crate::http::{self, Budget, Pool, Share, Workers};
 use crate::metrics::Family;
 use crate::principal::Principal;
 use crate::registry::{self, Answer, Outcome, Request, Setup, State};
 use crate::types::{Offset, TopicId};
 use actor::Job;
+use effort::Effort;
 use rights::Acls;
 
-/// How many threads may parse and compare schemas for reads.
-pub const WORKERS_MAX: usize = 2;
-/// The memory of the state from which on changes that add to it are refused.
+/// The memory of the state from which on changes that add to it are refused, unless an eighth of the node's is less.
 const STATE_BYTES_MAX: usize = 512 << 20;
 /// How many changes may wait for the actor, and how many more it works on.
 const JOBS_MAX: usize = 256;
@@ -98,7 +100,12 @@ pub struct Store {
     appended: Notify,
     jobs: mpsc::Sender<Job>,
     queue: Mutex<mpsc::Receiver<Job>>,
-    workers: Arc<Semaphore>,
+    /// The memory and the threads for all requests over HTTP.
+    budget: Budget,
+    /// The places for changes on their way: one for each user.
+    changes: Pool,
+    /// The thread of the writer.
+    writer: Workers,
     /// The way to other brokers.
     route: Route,
     counts: Counts,
@@ -115,7 +122,9 @@ impl Store {
             appended: Notify::new(),
             jobs,
             queue: Mutex::new(queue),
-            workers: Arc::new(Semaphore::new(WORKERS_MAX)),
+            budget: Budget::of_this_process(),
+            changes: Pool::new(1, JOBS_MAX),
+            writer: Workers::default(),
             route,
             counts: Counts::default(),
         }
@@ -179,19 +188,6 @@ impl Store {
         found.expect("the sender is a part of this store").clone()
     }
 
-    /// Runs `work` on the blocking pool when a worker is free. None if it has panicked.
-    async fn work<T: Send + 'static>(
-        &self,
-        work: impl FnOnce() -> T + Send + 'static,
-    ) -> Option<T> {
-        let place = self.workers.clone().acquire_owned().await.ok()?;
-        let working = spawn_blocking(move || {
-            let _place = place;
-            work()
-        });
-        working.await.ok()
-    }
-
     /// Hands a change to the actor. None if too many wait.
     fn submit(
         &self,
@@ -207,15 +203,22 @@ impl Store {
 struct Asked {
     caller: Caller,
     request: Request,
+    /// Whether a decision has shown that it is much work.
+    is_heavy: AtomicBool,
 }
 
 impl Asked {
-    /// The outcome by this state. Unless the request is quick, this belongs on the blocking pool.
-    fn decide(&self, context: &Context, state: &State) -> Outcome {
+    const fn new(caller: Caller, request: Request) -> Self {
+        Self { caller, request, is_heavy: AtomicBool::new(false) }
+    }
+
+    /// The outcome by this state. Unless the request is quick, this belongs on the thread of a worker.
+    fn decide(&self, context: &Context, state: &State, effort: Effort<'_>) -> Outcome {
         let config = context.config.load_full();
         let level = config.schema_registry_compatibility_level();
-        let setup = Setup { cluster_id: &context.cluster_id, level, bytes_max: STATE_BYTES_MAX };
-        registry::answer(state, setup, &Acls::new(context, self), &self.request)
+        let bytes_max = STATE_BYTES_MAX.min(context.schemas.budget.memory() / 8);
+        let setup = Setup { cluster_id: &context.cluster_id, level, bytes_max };
+        registry::answer(state, setup, &Acls::new(context, self, effort), &self.request)
     }
 }
 
@@ -259,9 +262,38 @@ impl Registry {
         self.0.schemas.latest().await.map(|loaded| loaded.state.clone())
     }
 
+    /// The memory and the threads for all requests over HTTP.
+    pub fn budget(&self) -> &Budget {
+        &self.0.schemas.budget
+    }
+
+    /// The share of `caller` in them.
+    pub fn share(&self, caller: &Caller) -> Share {
+        caller.share(&self.0)
+    }
+
+    /// The memory that one schema with its references may take when it is parsed.
+    pub fn weight_max(&self) -> usize {
+        self.budget().scaled(effort::WEIGHT_MAX)
+    }
+
+    /// Runs `work` within the share and the quota of `caller`. None if it has panicked.
+    pub async fn work<T: Send + 'static>(
+        &self,
+        caller: &Caller,
+        work: impl FnOnce(&http::Job) -> T + Send + 'static,
+    ) -> Option<T> {
+        caller.work(&self.0, work).await
+    }
+
+    /// Whether `caller` may read the records of a topic now. For records that were fetched a while ago.
+    pub fn may_read(&self, caller: &Caller, topic: &str) -> bool {
+        rights::may_read(&self.0, caller, topic)
+    }
+
     /// Answers a request with the rights of `caller`.
     pub async fn call(&self, caller: &Caller, request: Request) -> Answer {
-        let call = Arc::new(Asked { caller: caller.clone(), request });
+        let call = Arc::new(Asked::new(caller.clone(), request));
         let answer = match call.request.is_change() {
             true => self.change(call).await,
             false => self.read(&call).await,
@@ -273,21 +305,13 @@ impl Registry {
         answer
     }
 
-    async fn decide(&self, call: &Arc<Asked>, loaded: Arc<Loaded>) -> Result<Outcome, Answer> {
-        if call.request.is_quick() {
-            return Ok(call.decide(&self.0, &loaded.state));
-        }
-        let (context, call) = (self.0.clone(), call.clone());
-        self.0.schemas.work(move || call.decide(&context, &loaded.state)).await.ok_or_else(broken)
-    }
-
     async fn read(&self, call: &Arc<Asked>) -> Result<Answer, Answer> {
         let store = &self.0.schemas;
         let before = match store.whole() {
             Some(loaded) => loaded,
             None => store.latest().await.ok_or_else(behind)?,
         };
-        let outcome = self.decide(call, before.clone()).await?;
+        let outcome = call.work_out(&self.0, before.clone()).await?;
         if !outcome.is_miss {
             return Ok(outcome.answer);
         }
@@ -295,7 +319,7 @@ impl Registry {
         let latest = store.latest().await.ok_or_else(behind)?;
         match latest {
             now if Arc::ptr_eq(&now, &before) => Ok(outcome.answer),
-            now => Ok(self.decide(call, now).await?.answer),
+            now => Ok(call.work_out(&self.0, now).await?.answer),
         }
     }
 
@@ -305,13 +329,15 @@ impl Registry {
         if call.request.method == "POST" {
             let is_current = store.catch_up().await;
             if let Some(loaded) = store.whole() {
-                let Outcome { answer, records, .. } = self.decide(&call, loaded).await?;
+                let Outcome { answer, records, .. } = call.work_out(&self.0, loaded).await?;
                 if records.is_empty() && (is_current || answer.status == 200) {
                     return Ok(answer);
                 }
             }
         }
         let busy = || Answer::error(50002, "Too many changes wait for the registry: try again");
+        let mut place = store.changes.empty(&call.caller.share(&self.0).user);
+        place.wait_for(1).await;
         let written = store.submit(call, true).ok_or_else(busy)?.await.map_err(|_| broken())?;
         written.map(|(answer, _)| answer).map_err(|failure| failure.answer())
     }
@@ -319,12 +345,19 @@ impl Registry {
     /// The cluster as `caller` sees it. Each connection goes to the listener between brokers, and then takes on the
     /// identity of the caller.
     pub fn cluster(&self, caller: &Caller, client_id: String) -> Cluster {
+        let config = self.0.config.load();
+        let protocol = config.security_protocol(&config.inter_broker_listener_name());
+        // Then the connection is the caller's already, and nodes of Kafka, which know no envelope here, serve it too.
+        let is_same = caller.principal == Principal::anonymous()
+            && self.0.authorizer.is_none()
+            && self.0.audit.is_none()
+            && protocol.is_some_and(|protocol| !protocol.has_sasl() && !protocol.has_tls());
         let settings = Settings {
             client_id,
             connect_timeout_ms: 4_000,
             request_timeout_ms: 40_000,
             route: self.0.schemas.route.clone(),
-            acts_for: Some(Arc::new(envelope::acting_for(caller))),
+            acts_for: (!is_same).then(|| Arc::new(envelope::acting_for(caller))),
             ..Settings::default()
         };
         let address = topic::address_of(&self.0, self.0.node_id).unwrap_or_default();

@@ -4,13 +4,17 @@
 //! prefix means a subject by accident. The subjects `T-key` and `T-value` also follow the ACLs of the topic `T`. A
 //! denial for either resource wins.
 
+use std::cell::Cell;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
-use super::Asked;
+use super::effort::{Effort, LIGHT_WEIGHT_MAX, WEIGHT_MAX};
+use super::{Asked, Caller};
 use crate::api::authorize::{AUDIT, host_of};
 use crate::api::context::Context;
 use crate::audit::Event;
 use crate::controller::names;
+use crate::http::Job;
 use crate::metadata::Image;
 use crate::registry::{Need, Rights};
 use crate::security::authorizer::{Action, Authorizer, Rule, Subject};
@@ -22,11 +26,15 @@ pub(super) struct Acls<'a> {
     call: &'a Asked,
     image: Arc<Image>,
     host: String,
+    effort: Effort<'a>,
+    /// The weight of the schemas that it has parsed.
+    spent: Cell<usize>,
 }
 
 impl<'a> Acls<'a> {
-    pub(super) fn new(context: &'a Context, call: &'a Asked) -> Self {
-        Self { context, call, image: context.image(), host: host_of(call.caller.address) }
+    pub(super) fn new(context: &'a Context, call: &'a Asked, effort: Effort<'a>) -> Self {
+        let (image, host) = (context.image(), host_of(call.caller.address));
+        Self { context, call, image, host, effort, spent: Cell::new(0) }
     }
 
     fn decide(&self, authorizer: &Authorizer, action: Action<'_>) -> Rule<'_> {
@@ -81,6 +89,14 @@ impl<'a> Acls<'a> {
     }
 }
 
+pub(super) fn may_read(context: &Context, caller: &Caller, name: &str) -> bool {
+    let Some(authorizer) = &context.authorizer else { return true };
+    let (image, host) = (context.image(), host_of(caller.address));
+    let action = Action { operation: Operation::Read, resource_type: ResourceType::Topic, name };
+    let sender = Subject { principal: caller.principal.as_str(), host: &host };
+    authorizer.decide(&image, sender, action).is_allowed()
+}
+
 fn resource(subject: &str) -> String {
     format!("/subjects/{subject}")
 }
@@ -125,5 +141,16 @@ impl Rights for Acls<'_> {
     fn sees(&self, subject: &str) -> bool {
         let authorizer = self.context.authorizer.as_ref();
         authorizer.is_none_or(|it| self.of_subject(it, Operation::Describe, subject).is_allowed())
+    }
+
+    fn weight_max(&self) -> usize {
+        self.context.schemas.budget.scaled(WEIGHT_MAX)
+    }
+
+    fn may_spend(&self, weight: usize) -> bool {
+        let spent = self.spent.get().saturating_add(weight);
+        self.spent.set(spent);
+        self.call.is_heavy.fetch_or(spent > LIGHT_WEIGHT_MAX, Ordering::Relaxed);
+        spent <= self.effort.weight_max && !self.effort.job.is_some_and(Job::is_over)
     }
 }

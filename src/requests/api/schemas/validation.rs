@@ -11,6 +11,7 @@ use super::Store;
 use crate::api::context::Context;
 use crate::config::NameStrategy;
 use crate::error::ErrorCode;
+use crate::http::Job;
 use crate::registry::{Strategy, Unparsed, Validator};
 use crate::wire::records::{self, Options, Record, Rejected, Validated};
 
@@ -121,8 +122,8 @@ impl Supplier {
                 // A part of the topic may lack references, and the failure would be kept.
                 let loaded = store.whole().ok_or(ErrorCode::RequestTimedOut)?;
                 let parse =
-                    move || unparsed.iter().for_each(|schemas| schemas.parse(&loaded.state));
-                store.work(parse).await.is_some()
+                    move |_: &Job| unparsed.iter().for_each(|schemas| schemas.parse(&loaded.state));
+                store.budget.share("validation").work(parse).await.is_some()
             }
         };
         if is_supplied { Ok(()) } else { Err(ErrorCode::RequestTimedOut) }

@@ -10,19 +10,28 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
+use super::effort::{Effort, LIGHT_TIME_MAX, LIGHT_WEIGHT_MAX};
 use super::topic::Place;
 use super::{Asked, Loaded, broken};
 use crate::api::context::Context;
-use crate::blocking::spawn_blocking;
 use crate::error::{ApiError, ErrorCode};
+use crate::http::Job;
 use crate::partition::append::Append;
 use crate::partition::replica::Replica;
-use crate::registry::{Answer, Record};
+use crate::registry::{Answer, Outcome, Record};
 use crate::types::Offset;
 use crate::wire::records::{BatchBuilder, check};
 
 /// The answer to a change, with the offset behind its records.
 pub(super) type Written = Result<(Answer, Offset), Failure>;
+
+/// The end of one turn at the writer.
+pub(super) enum Step {
+    /// The answer, with the offset behind its records.
+    Done(Answer, Offset),
+    /// The change would hold up others. It must be decided by this state first.
+    Heavy(Arc<Loaded>),
+}
 
 /// The reason why a change has no answer.
 #[derive(Debug)]
@@ -69,23 +78,40 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    /// Decides a change, and commits its records.
+    /// Decides a change, and commits its records. `decided` saves the decision if its state is still the latest.
     pub(super) async fn write(
         &mut self,
         context: &Arc<Context>,
         place: Place,
         call: &Arc<Asked>,
-    ) -> Written {
+        decided: Option<(Arc<Loaded>, Outcome)>,
+    ) -> Result<Step, Failure> {
         let (replica, loaded) = self.prepare(context, place).await?;
         let (store, end) = (&context.schemas, loaded.next);
-        let (asked, node) = (call.clone(), context.clone());
-        let Ok(outcome) = spawn_blocking(move || asked.decide(&node, &loaded.state)).await else {
-            return Ok((broken(), end));
+        let outcome = match decided {
+            Some((by, outcome))
+                if Arc::ptr_eq(&by.is_whole, &loaded.is_whole) && by.next == end =>
+            {
+                outcome
+            }
+            _ if call.is_heavy.load(Ordering::Relaxed) => return Ok(Step::Heavy(loaded)),
+            _ => {
+                let (asked, node, latest) = (call.clone(), context.clone(), loaded.clone());
+                let deciding = move |job: &Job| {
+                    let effort = Effort { job: Some(job), weight_max: LIGHT_WEIGHT_MAX };
+                    asked.decide(&node, &latest.state, effort)
+                };
+                match store.writer.run((), LIGHT_TIME_MAX, deciding).await {
+                    Some(outcome) if outcome.is_cut_short => return Ok(Step::Heavy(loaded)),
+                    Some(outcome) => outcome,
+                    None => return Ok(Step::Done(broken(), end)),
+                }
+            }
         };
         if outcome.records.is_empty() {
             // A former leader lacks the changes of its successor.
             return match replica.still_leads().await {
-                true => Ok((outcome.answer, end)),
+                true => Ok(Step::Done(outcome.answer, end)),
                 false => Err(ErrorCode::NotLeaderOrFollower.into()),
             };
         }
@@ -96,13 +122,13 @@ impl Writer {
                     "The change is too large for the topic of the schemas: {}",
                     error.text()
                 );
-                return Ok((Answer::error(42209, &why), end));
+                return Ok(Step::Done(Answer::error(42209, &why), end));
             }
         };
         let end = self.commit(place, &replica, batch, outcome.records.len()).await?;
         store.counts.registered.fetch_add(outcome.registered, Ordering::Relaxed);
         store.counts.deleted.fetch_add(outcome.deleted, Ordering::Relaxed);
-        Ok((outcome.answer, end))
+        Ok(Step::Done(outcome.answer, end))
     }
 
     /// Makes sure that the state has the whole log, and that nothing deleted can come back. Returns that state: the

@@ -41,8 +41,9 @@ export async function session() {
   return keep(await call("session"));
 }
 
-export async function login(user, password) {
-  return keep(await call("login", { user, password }));
+/** `proof` has a user and a password, or a token. */
+export async function login(proof) {
+  return keep(await call("login", proof));
 }
 
 function keep(known) {

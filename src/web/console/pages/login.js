@@ -1,11 +1,12 @@
-// The login, with the names and passwords of the cluster's users.
+// The login, with the passwords or tokens of the cluster's users.
 
 import { login } from "./api.js";
 import { fault, h } from "./dom.js";
 
-export function showLogin(main, entered) {
-  const user = h("input", { name: "user", autocomplete: "username", required: true, autofocus: true });
-  const password = h("input", { name: "password", type: "password", autocomplete: "current-password", required: true });
+export function showLogin(main, { passwords, tokens }, entered) {
+  const user = h("input", { name: "user", autocomplete: "username", required: !tokens });
+  const password = h("input", { name: "password", type: "password", autocomplete: "current-password", required: !tokens });
+  const token = h("input", { name: "token", type: "password", autocomplete: "off", required: !passwords });
   const message = h("div");
   const button = h("button", { class: "main" }, "Log in");
 
@@ -13,18 +14,22 @@ export function showLogin(main, entered) {
     event.preventDefault();
     button.disabled = true;
     try {
-      entered(await login(user.value, password.value));
+      entered(await login(token.value ? { token: token.value } : { user: user.value, password: password.value }));
     } catch (error) {
       message.replaceChildren(fault(error));
       button.disabled = false;
-      password.select();
+      (token.value ? token : password).select();
     }
   }
 
+  const fields = [
+    ...(passwords ? [h("label", {}, "User", user), h("label", {}, "Password", password)] : []),
+    ...(tokens ? [h("label", {}, passwords ? "Or a token" : "Token", token)] : []),
+  ];
   document.title = "Log in · Vltava";
   main.replaceChildren(
     h("form", { class: "panel login", onsubmit: send }, h("h1", {}, "Vltava"),
-      h("div", { class: "fields" }, h("label", {}, "User", user), h("label", {}, "Password", password), message, button)),
+      h("div", { class: "fields" }, ...fields, message, button)),
   );
-  user.focus();
+  (passwords ? user : token).focus();
 }

@@ -51,7 +51,7 @@ function askForLogin() {
   leave();
   samples.stop();
   document.getElementById("top").replaceChildren();
-  showLogin(main, (session) => {
+  showLogin(main, known, (session) => {
     known = session;
     open();
   });

@@ -3,20 +3,23 @@
 use std::cell::RefCell;
 use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
-use tokio::time::{Instant, timeout};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::catalog::escaped;
 use crate::client::cluster::CoordinatorKind;
 use crate::client::consumer::{Reset, Settings, Start, Subject};
 use crate::client::offsets::{EARLIEST, LATEST};
 use crate::config::Config;
+use crate::door::Door;
+use crate::door::logins::Login;
 use crate::java::Pattern;
 use crate::principal::Principal;
 use crate::rest::call::{Answer, Call, number};
@@ -43,6 +46,11 @@ const ANSWER_BYTES_MAX: usize = 4 << 20;
 const FETCH_BYTES: i32 = 1 << 20;
 /// How long a call waits for an instance that is busy, as while its group rebalances.
 const BUSY_MAX: Duration = Duration::from_secs(10);
+/// How long an instance outlives the token of its latest call: its client comes back with a new one.
+const TOKEN_GRACE: Duration = Duration::from_secs(20);
+/// The memory that a node needs besides its instances, and that which it keeps for each with its fetched records.
+const OTHER_BYTES: usize = 384 << 20;
+const INSTANCE_BYTES: usize = 4 << 20;
 
 /// The user, the group and the name of an instance.
 type Key = (String, String, String);
@@ -54,6 +62,8 @@ struct Handle {
     wait_ms: u64,
     /// The address of its creation. All its requests have the rights of that one.
     address: IpAddr,
+    /// The login of its latest call.
+    login: Rc<watch::Sender<Rc<Login>>>,
 }
 
 /// The instances of this broker.
@@ -67,8 +77,17 @@ pub(in crate::rest) struct Instances {
 }
 
 impl Instances {
-    pub(in crate::rest) fn new(config: &Config) -> Self {
-        let places = usize::try_from(config.rest_consumer_instances_max()).unwrap_or(0);
+    /// `memory` is that of the node.
+    pub(in crate::rest) fn new(config: &Config, memory: usize) -> Self {
+        let allowed = usize::try_from(config.rest_consumer_instances_max()).unwrap_or(0);
+        let places =
+            allowed.min(FEW_INSTANCES.max(memory.saturating_sub(OTHER_BYTES) / INSTANCE_BYTES));
+        if places < allowed {
+            tracing::info!(
+                places,
+                "the memory allows fewer instances than rest.consumer.instances.max"
+            );
+        }
         let life = Duration::from_millis(
             u64::try_from(config.rest_consumer_instance_timeout_ms()).unwrap_or(0),
         );
@@ -84,7 +103,7 @@ impl Instances {
         } else if let Ok(place) = self.places.clone().try_acquire_owned() {
             return Ok(place);
         } else {
-            "This broker has as many consumer instances as rest.consumer.instances.max allows."
+            "This broker has as many consumer instances as rest.consumer.instances.max and its memory allow."
         };
         Err(Failure::new(429, why))
     }
@@ -203,7 +222,10 @@ pub(super) async fn create(call: &Call<'_>, group: &str) -> Result<Answer, Failu
     };
     let (orders, mailbox) = mpsc::channel(ORDERS_MAX);
     actix_rt::spawn(Box::pin(instance.run(mailbox, instances.life, place)));
-    open.insert(key, Handle { orders, form, wait_ms, address: call.caller.address });
+    let login = Rc::new(watch::Sender::new(call.login.clone()));
+    let handle = Handle { orders, form, wait_ms, address: call.caller.address, login };
+    actix_rt::spawn(handle.clone().close_with_login(call.shared.door.clone()));
+    open.insert(key, handle);
     let address =
         format!("{}/consumers/{}/instances/{}", call.base_url, escaped(group), escaped(&name));
     Ok(json!({"instance_id": name, "base_uri": address}).into())
@@ -237,6 +259,7 @@ pub(super) async fn route(
             "ACLs of this user name hosts, so an instance serves only the address that has made it.",
         ));
     }
+    handle.login.send_replace(call.login.clone());
     if call.body.len() > BODY_BYTES_MAX {
         return Err(Failure::new(
             413,
@@ -279,6 +302,25 @@ pub(super) async fn route(
 }
 
 impl Handle {
+    /// Closes the instance when the login of its latest call counts no more, so that it keeps no partitions.
+    async fn close_with_login(self, door: Rc<Door>) {
+        let mut logins = self.login.subscribe();
+        loop {
+            let login = logins.borrow_and_update().clone();
+            let ending = async {
+                door.end_of(&login, self.address).await;
+                sleep(if login.is_by_token() { TOKEN_GRACE } else { Duration::ZERO }).await;
+            };
+            tokio::select! {
+                biased;
+                () = self.orders.closed() => return,
+                _ = logins.changed() => {}
+                () = ending => break,
+            }
+        }
+        let _ = self.orders.send((Order::Close, oneshot::channel().0)).await;
+    }
+
     fn send(
         &self,
         order: Order,
@@ -310,12 +352,16 @@ async fn records(call: &Call<'_>, handle: &Handle) -> Result<Answer, Failure> {
         .filter(|bytes| *bytes > 0);
     let bytes_max = bytes_max.unwrap_or(usize::MAX).min(ANSWER_BYTES_MAX);
     let answer = handle.send(Order::Read { end: Instant::now() + wait, bytes_max })?;
-    // A dropped answer has the instance keep its records.
-    tokio::select! {
+    // The mailbox of the instance limits these calls.
+    call.ticket.leave_place();
+    let answer = tokio::select! {
         biased;
-        () = call.peer.gone() => Ok(no_records(handle.form)),
-        answer = timeout(wait + BUSY_MAX, answer) => answer.unwrap_or_else(|_| Ok(no_records(handle.form))),
-    }
+        () = call.ticket.peer.gone() => None,
+        answer = timeout(wait + BUSY_MAX, answer) => answer.ok(),
+    };
+    // The login may have ended during the wait. A dropped answer has the instance keep its records.
+    let holds = call.shared.door.holds(&call.login, call.caller.address).await.is_ok();
+    answer.filter(|_| holds).unwrap_or_else(|| Ok(no_records(handle.form)))
 }
 
 #[derive(Deserialize)]

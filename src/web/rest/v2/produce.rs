@@ -7,7 +7,8 @@ use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use crate::catalog::{Choice, Naming, Part, Source as _};
+use crate::catalog::{Choice, Naming, Part};
+use crate::http::Job;
 use crate::local_registry::Schemas;
 use crate::rest::call::{Answer, Call};
 use crate::rest::failure::Failure;
@@ -59,8 +60,12 @@ pub(super) async fn produce(
     let [key_id, value_id] =
         [&keys, &values].map(|encoder| encoder.writer().map(|writer| writer.id));
     let now = call.shared.clock.now();
-    let records =
-        schemas.source.compute(move || encode(&records, [keys, values], partition, now)).await??;
+    let mut effort = Effort::begin(call.ticket.share.answers());
+    let encoding = move |job: &Job| {
+        (encode(&records, [keys, values], (partition, now), &mut effort, job), effort)
+    };
+    let (records, _effort) = schemas.source.work(encoding).await?;
+    let records = records?;
     let outcomes = producer.send(cluster, &target, &records).await;
     let is_denied =
         outcomes.iter().any(|outcome| outcome.as_ref().is_err_and(|it| it.code == Failure::DENIED));
@@ -116,19 +121,18 @@ async fn encoder(
 fn encode(
     records: &[Record],
     [keys, values]: [Encoder; 2],
-    partition: Option<PartitionId>,
-    timestamp: Millis,
+    (partition, timestamp): (Option<PartitionId>, Millis),
+    effort: &mut Effort,
+    job: &Job,
 ) -> Result<Vec<Outgoing>, Failure> {
-    let mut effort = Effort::begin();
     let encoded = (1..).zip(records).map(|(number, record): (usize, _)| {
         let named = |it: Failure| Failure::new(it.code, format!("Record {number}: {}", it.message));
+        effort.check(job).map_err(named)?;
         Ok(Outgoing {
             partition: record.partition.or(partition),
             timestamp,
-            key: keys.encode(Part::Key, record.key.as_deref(), &mut effort).map_err(named)?,
-            value: values
-                .encode(Part::Value, record.value.as_deref(), &mut effort)
-                .map_err(named)?,
+            key: keys.encode(Part::Key, record.key.as_deref(), effort).map_err(named)?,
+            value: values.encode(Part::Value, record.value.as_deref(), effort).map_err(named)?,
             headers: Vec::new(),
         })
     });

@@ -36,7 +36,7 @@ pub(super) async fn route(call: &Call<'_>, path: &[&str]) -> Result<Answer, Fail
     let [id, path @ ..] = path else { return list(links, cluster).await };
     let group = match members::find(cluster, id).await? {
         (coordinator, listed) if is_of_consumers(&listed) => {
-            Group::describe(cluster, coordinator, listed).await?
+            Group::describe(cluster, coordinator, listed, true).await?
         }
         _ => return Err(Failure::missing("The consumer group")),
     };
@@ -71,7 +71,7 @@ async fn list(links: &Links, cluster: &mut Cluster) -> Result<Answer, Failure> {
     let mut list = links.list("KafkaConsumerGroup", "/consumer-groups");
     for (coordinator, groups) in members::listed(cluster).await? {
         for listed in groups.into_iter().filter(is_of_consumers) {
-            match Group::describe(cluster, coordinator, listed).await {
+            match Group::describe(cluster, coordinator, listed, false).await {
                 // A user who may describe the cluster gets all groups listed, and one may be gone by now.
                 Err(Failure { code: Failure::DENIED | 404, .. }) => {}
                 group => list.extend([group?.shown(links)])?,
@@ -97,8 +97,10 @@ impl Group {
         cluster: &mut Cluster,
         coordinator: NodeId,
         listed: ListedGroup,
+        with_partitions: bool,
     ) -> Result<Self, Failure> {
-        let (state, assignor, members) = members::describe(cluster, &listed).await?;
+        let (state, assignor, members) =
+            members::describe(cluster, &listed, with_partitions).await?;
         let place = Place::default().child("consumer-group", &listed.group_id);
         Ok(Self { listed, coordinator, place, state, assignor, members })
     }

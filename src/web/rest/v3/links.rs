@@ -1,15 +1,16 @@
-//! The frame of resources and lists: their kinds, their addresses and their names. Pure.
+//! The frame of resources and lists: their kinds, their addresses and their names.
 
 use std::fmt::Display;
 
 use serde_json::{Value, json};
 
 use crate::catalog::escaped;
+use crate::http::{Held, Share};
 use crate::rest::call::{Answer, Call};
 use crate::rest::failure::Failure;
 use crate::types::{NodeId, PartitionId};
 
-/// The longest list, in bytes.
+/// The longest list, in bytes, unless a user's share is less.
 const LIST_BYTES_MAX: usize = 64 << 20;
 
 /// A resource below its cluster.
@@ -53,13 +54,15 @@ impl Place {
 pub(super) struct Links {
     clusters: String,
     id: String,
+    share: Share,
 }
 
 impl Links {
     pub(super) fn new(call: &Call<'_>) -> Self {
         let prefix = if call.head.path.starts_with("/kafka/") { "/kafka" } else { "" };
         let clusters = format!("{}{prefix}/v3/clusters", call.base_url);
-        Self { clusters, id: call.shared.registry.cluster_id().to_owned() }
+        let id = call.shared.registry.cluster_id().to_owned();
+        Self { clusters, id, share: call.ticket.share.clone() }
     }
 
     fn url(&self, path: &str) -> String {
@@ -94,25 +97,26 @@ impl Links {
 
     /// An empty list of resources of a kind.
     pub(super) fn list(&self, kind: &str, path: &str) -> List {
-        List::new(kind, &self.url(path))
+        List::new(kind, &self.url(path), self.share.answers())
     }
 
     pub(super) fn of_clusters(&self) -> List {
-        List::new("KafkaCluster", &self.clusters)
+        List::new("KafkaCluster", &self.clusters, self.share.answers())
     }
 }
 
 /// A list that is written as it grows: as a tree of values it would take ten times the memory.
-pub(super) struct List(Vec<u8>);
+pub(super) struct List(Vec<u8>, Held);
 
 impl List {
-    fn new(kind: &str, url: &str) -> Self {
+    fn new(kind: &str, url: &str, room: Held) -> Self {
         Self(
             format!(
                 r#"{{"kind":"{kind}List","metadata":{},"data":["#,
                 json!({"self": url, "next": null})
             )
             .into_bytes(),
+            room,
         )
     }
 
@@ -121,13 +125,18 @@ impl List {
         resources: impl IntoIterator<Item = Value>,
     ) -> Result<(), Failure> {
         for resource in resources {
-            if self.0.len() > LIST_BYTES_MAX {
+            let comma = if self.0.ends_with(b"[") { "" } else { "," };
+            let text = format!("{comma}{resource}");
+            let bytes = self.0.len() + text.len() + "]}".len();
+            if bytes > LIST_BYTES_MAX.min(self.1.amount_max()) {
                 return Err(Failure::wrong(
                     "The list is too long for one answer. Ask for its parts.",
                 ));
             }
-            let comma = if self.0.ends_with(b"[") { "" } else { "," };
-            self.0.extend(format!("{comma}{resource}").bytes());
+            if !self.1.try_grow_to(bytes) {
+                return Err(Failure::busy());
+            }
+            self.0.extend(text.bytes());
         }
         Ok(())
     }

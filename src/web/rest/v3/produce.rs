@@ -18,14 +18,16 @@ use tokio::time::{Instant, timeout};
 
 use super::splitter::Splitter;
 use crate::api::schemas::Caller;
-use crate::catalog::{Choice, HELD_BYTES_MAX, Naming, Part, Source as _};
-use crate::http::Upload;
+use crate::catalog::{Choice, HELD_BYTES_MAX, Naming, Part};
+use crate::door::logins::Login;
+use crate::door::ticket::{cost, wait_for};
+use crate::http::{Held, Job, Share, Upload, check_start, make_room};
 use crate::local_registry::Schemas;
 use crate::rest::call::{Answer, Call, STREAM_MAX, from_json, no_body};
 use crate::rest::failure::Failure;
 use crate::rest::payload::{BASE64, Effort, Embedded, Encoder};
 use crate::rest::producer::{Outgoing, Target, Written};
-use crate::rest::room::{self, BODY_MAX, Few, Room};
+use crate::rest::room::{self, BODY_MAX, Few};
 use crate::rest::time::{self, Time};
 use crate::rest::{CALL_MAX, Shared};
 use crate::types::{Millis, PartitionId};
@@ -50,7 +52,8 @@ struct Record {
     /// Only in a batch.
     id: Option<String>,
     partition_id: Option<PartitionId>,
-    headers: Option<Few<Header>>,
+    /// They take many times their JSON, so they are read for one record at a time.
+    headers: Option<Box<RawValue>>,
     key: Option<Data>,
     value: Option<Data>,
     timestamp: Option<Time>,
@@ -116,10 +119,13 @@ pub(in crate::rest) async fn stream(
     let mut stream = Stream {
         shared: call.shared.clone(),
         caller: call.caller.clone(),
+        login: call.login.clone(),
+        share: call.ticket.share.clone(),
         topic: topic.to_owned(),
         upload,
         splitter: Splitter::default(),
         unread: Bytes::new(),
+        has_begun: false,
         end: Instant::now() + STREAM_MAX,
     };
     // A client that has sent `Expect: 100-continue` is told to go on only by a read before the answer.
@@ -128,25 +134,29 @@ pub(in crate::rest) async fn stream(
         return Err(first.end.and_then(Result::err).unwrap_or_else(no_body));
     }
     let (pieces, answer) = mpsc::channel(GROUPS_AHEAD);
-    actix_rt::spawn(Box::pin(stream.run(first, pieces)));
+    let (door, caller) = (call.shared.door.clone(), call.caller.clone());
+    actix_rt::spawn(async move { door.in_turns(&caller, stream.run(first, pieces)).await });
     Ok(Answer::streamed(answer))
 }
 
 struct Stream {
     shared: Rc<Shared>,
     caller: Caller,
+    login: Rc<Login>,
+    share: Share,
     topic: String,
     upload: Upload,
     splitter: Splitter,
     /// The rest of the latest piece.
     unread: Bytes,
+    has_begun: bool,
     end: Instant,
 }
 
 /// Records of a stream that are written together.
 struct Group {
     objects: Vec<Vec<u8>>,
-    room: Room,
+    room: Held,
     /// How the stream has ended behind them, if it has.
     end: Option<Result<(), Failure>>,
 }
@@ -154,21 +164,11 @@ struct Group {
 impl Stream {
     async fn run(mut self, mut group: Group, pieces: mpsc::Sender<Vec<u8>>) {
         // The answers since the client last had taken all, and their memory.
-        let (mut ahead, mut room) = (0, self.shared.rooms.empty());
+        let (mut ahead, mut room) = (0, self.share.answers());
         loop {
             let count = group.objects.len();
-            let records = group.objects.drain(..).map(|object| from_json(&object)).collect();
-            let late = |_| {
-                Failure::passing(
-                    "The record has taken too long. It may or may not have been written.",
-                )
-            };
-            let written =
-                timeout(CALL_MAX, write(&self.shared, &self.caller, &self.topic, records)).await;
-            let outcomes = written
-                .map_err(late)
-                .and_then(|it| it)
-                .unwrap_or_else(|failure| vec![Err(failure); count]);
+            let written = self.write(&mut group).await;
+            let outcomes = written.unwrap_or_else(|failure| vec![Err(failure); count]);
             let last = group.end.clone().and_then(Result::err).map(Err);
             let lines = outcomes.into_iter().chain(last).map(|outcome| match outcome {
                 Ok(mut written) => {
@@ -181,10 +181,10 @@ impl Stream {
             let has_ended = group.end.is_some();
             drop(group);
             if pieces.capacity() == GROUPS_AHEAD {
-                (ahead, room) = (0, self.shared.rooms.empty());
+                (ahead, room) = (0, self.share.answers());
             }
             ahead += text.len();
-            let has_room = ahead <= AHEAD_BYTES_MAX && room.grow_to(ahead).is_ok();
+            let has_room = ahead <= AHEAD_BYTES_MAX && room.try_grow_to(ahead);
             if !text.is_empty() && pieces.send(text.into_bytes()).await.is_err() {
                 return;
             }
@@ -194,15 +194,34 @@ impl Stream {
                 if has_ended || !is_taken {
                     return;
                 }
-                (ahead, room) = (0, self.shared.rooms.empty());
+                (ahead, room) = (0, self.share.answers());
             }
             group = self.group(SILENCE_MAX).await;
         }
     }
 
+    /// Writes the records of a group, if the login still counts. Otherwise the stream ends with them.
+    async fn write(&self, group: &mut Group) -> Result<Vec<Result<Value, Failure>>, Failure> {
+        if let Err(refusal) = self.shared.door.holds(&self.login, self.caller.address).await {
+            group.end = Some(Ok(()));
+            return Err(refusal.into());
+        }
+        let (mut parsed, bytes) = (self.share.parsed(), group.objects.iter().map(Vec::len).sum());
+        if !wait_for(&mut parsed, cost(bytes, 2 * group.objects.len())).await {
+            return Err(Failure::busy());
+        }
+        let records = group.objects.drain(..).map(|object| from_json(&object)).collect();
+        let late = |_| {
+            Failure::passing("The record has taken too long. It may or may not have been written.")
+        };
+        timeout(CALL_MAX, write(&self.shared, &self.caller, &self.topic, records))
+            .await
+            .map_err(late)?
+    }
+
     /// Waits for a record, at most for `patience`, and takes those that follow it at once.
     async fn group(&mut self, patience: Duration) -> Group {
-        let mut group = Group { objects: Vec::new(), room: self.shared.rooms.empty(), end: None };
+        let mut group = Group { objects: Vec::new(), room: self.share.bodies(), end: None };
         group.end = self
             .fill(&mut group, patience)
             .await
@@ -225,7 +244,9 @@ impl Stream {
             let object = self.splitter.take(&mut rest)?;
             self.unread.advance(self.unread.len() - rest.len());
             bytes += object.as_ref().map_or(0, Vec::len);
-            group.room.grow_to(bytes + self.splitter.open_bytes())?;
+            let held = bytes + self.splitter.open_bytes();
+            let growing = make_room(&mut group.room, held, 2 * GROUP_BYTES);
+            timeout(BODY_MAX, growing).await.map_err(|_| Failure::busy())??;
             if let Some(object) = object {
                 until = until.min(Instant::now() + LINGER);
                 group.objects.push(object);
@@ -235,7 +256,12 @@ impl Stream {
                 until = until.min(Instant::now() + BODY_MAX);
             }
             match room::piece(&mut self.upload, until).await.transpose()? {
-                Some(Some(piece)) => self.unread = piece,
+                Some(Some(piece)) => {
+                    if !std::mem::replace(&mut self.has_begun, true) {
+                        check_start(&piece)?;
+                    }
+                    self.unread = piece;
+                }
                 Some(None) if self.splitter.open_bytes() > 0 => {
                     return Err(Failure::wrong("The last record is not whole."));
                 }
@@ -262,7 +288,8 @@ async fn write(
     let (cluster, producer) = client.parts();
     let target = Target::find(cluster, topic).await?;
     let mut outgoing = Vec::new();
-    let encoded = encode_all(shared, caller, topic, records).await?.into_iter().map(|encoded| {
+    let (encoded, _effort) = encode_all(shared, caller, topic, records).await?;
+    let encoded = encoded.into_iter().map(|encoded| {
         encoded.map(|(record, parts)| {
             outgoing.push(record);
             parts
@@ -296,9 +323,9 @@ async fn encode_all(
     caller: &Caller,
     topic: &str,
     records: Vec<Result<Record, Failure>>,
-) -> Result<Vec<Result<Encoded, Failure>>, Failure> {
+) -> Result<(Vec<Result<Encoded, Failure>>, Effort), Failure> {
     let (mut records, mut encoded) = (records.into_iter().peekable(), Vec::new());
-    let mut begun: Option<Effort> = None;
+    let mut effort = Effort::begin(shared.registry.share(caller).answers());
     while records.peek().is_some() {
         let schemas = shared.schemas(caller);
         let mut encoders = Encoders { schemas, topic, known: HashMap::new(), held_bytes: 0 };
@@ -307,17 +334,18 @@ async fn encode_all(
             prepared.push(encoders.prepare(record).await);
         }
         let now = shared.clock.now();
-        let encoding = move || {
-            let mut effort = begun.unwrap_or_else(Effort::begin);
-            let run: Vec<Result<Encoded, Failure>> =
-                prepared.into_iter().map(|prepared| encode(prepared?, now, &mut effort)).collect();
+        let encoding = move |job: &Job| {
+            let run: Vec<Result<Encoded, Failure>> = prepared
+                .into_iter()
+                .map(|prepared| encode(prepared?, now, &mut effort, job))
+                .collect();
             (run, effort)
         };
-        let (run, effort) = encoders.schemas.source.compute(encoding).await?;
+        let (run, spent) = encoders.schemas.source.work(encoding).await?;
         encoded.extend(run);
-        begun = Some(effort);
+        effort = spent;
     }
-    Ok(encoded)
+    Ok((encoded, effort))
 }
 
 /// A record with the encoders of its key and its value.
@@ -389,8 +417,13 @@ fn encode(
     (record, encoders): Prepared,
     now: Millis,
     effort: &mut Effort,
+    job: &Job,
 ) -> Result<Encoded, Failure> {
-    let headers = record.headers.into_iter().flat_map(|all| all.0).map(|Header { name, value }| {
+    effort.check(job)?;
+    let headers = record.headers.map(|json| from_json::<Few<Header>>(json.get().as_bytes()));
+    let headers = headers.transpose()?.map(|all| all.0).unwrap_or_default();
+    effort.count_headers(headers.len())?;
+    let headers = headers.into_iter().map(|Header { name, value }| {
         let value = value.map(|value| BASE64.decode(value)).transpose();
         Ok((name, value.map_err(|_| Failure::wrong("The value of a header is not in base64."))?))
     });

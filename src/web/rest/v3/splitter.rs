@@ -2,8 +2,8 @@
 
 use crate::rest::call::BOM;
 use crate::rest::failure::Failure;
-use crate::rest::payload::Quoting;
 use crate::rest::room::{BODY_BYTES_MAX, too_long};
+use crate::schema::Quoting;
 
 /// See the module.
 #[derive(Default)]

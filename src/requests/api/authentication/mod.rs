@@ -4,7 +4,11 @@
 //! of the login are accepted until it succeeds. Where sessions end (`connections.max.reauth.ms`, or a token's end), the
 //! client logs in again on the same connection before that, as the same user and by the same mechanism (KIP-368).
 //!
-//! The state of one connection; [`sasl`](super::handlers::sasl) has the requests.
+//! The state of one connection; [`sasl`](super::handlers::sasl) has the requests. [`direct`] is the same
+//! login for clients of HTTP, and `report` tells of both.
+
+pub mod direct;
+mod report;
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -16,10 +20,11 @@ use tokio::time::Instant;
 
 use crate::error::ErrorCode;
 use crate::principal::Principal;
-use crate::sasl::{Exchange, Failure, KeyWait, Mechanism, Step, Users};
+use crate::sasl::{Exchange, Failure, Identity, KeyWait, Mechanism, Step, Users};
 use crate::security::listener::{ListenerSecurity, Logins};
 use crate::types::Millis;
 use crate::wire::api_key::ApiKey;
+pub(super) use report::Attempt;
 
 /// A session that does not end.
 const ENDLESS: u64 = u64::MAX;
@@ -68,6 +73,13 @@ pub(super) enum Progress {
     Done { message: Vec<u8>, session_ms: i64 },
     /// The login has failed.
     Failed(Failure),
+}
+
+/// The user of a login, and the length of its session; 0 if it does not end.
+fn session_of(identity: &Identity, reauth_max_ms: i64, now_ms: Millis) -> (Principal, i64) {
+    let principal = Principal::of(&identity.principal).by_token(identity.by_token.is_some());
+    let ends = [reauth_max_ms, identity.expires_at_ms.map_or(0, |at| (at - now_ms).max(1))];
+    (principal, ends.into_iter().filter(|ms| *ms > 0).min().unwrap_or(0))
 }
 
 impl Authentication {
@@ -215,14 +227,9 @@ impl Authentication {
             Step::Challenge(message) => return Ok((mechanism, Progress::Continue(message))),
             Step::Failed(failure) => Progress::Failed(failure),
             Step::Done { message, identity } => {
-                let principal =
-                    Principal::of(&identity.principal).by_token(identity.by_token.is_some());
                 let reauth_max_ms = self.logins(|logins| logins.reauth_max_ms(mechanism));
-                let ends = [
-                    reauth_max_ms.unwrap_or(0),
-                    identity.expires_at_ms.map_or(0, |at| (at - now_ms).max(1)),
-                ];
-                let session_ms = ends.into_iter().filter(|ms| *ms > 0).min().unwrap_or(0);
+                let (principal, session_ms) =
+                    session_of(&identity, reauth_max_ms.unwrap_or(0), now_ms);
                 self.admit(principal, session_ms, now)
                     .map_or_else(Progress::Failed, |()| Progress::Done { message, session_ms })
             }

@@ -1,0 +1,120 @@
+//! Tells the requests that a foreign page makes a browser send from all others. Pure.
+//!
+//! A page elsewhere can have a browser send requests here. By a name of its own that leads to this address (DNS
+//! rebinding) it can even read the answers. `names` are always those that the operator has listed.
+
+use std::net::IpAddr;
+
+use super::Head;
+
+fn is_listed(name: &str, names: &[String]) -> bool {
+    names.iter().any(|known| known.eq_ignore_ascii_case(name))
+}
+
+/// Whether a name is one that no outsider controls: an address, `localhost`, or a listed one.
+fn is_own_name(name: &str, names: &[String]) -> bool {
+    name.parse::<IpAddr>().is_ok()
+        || name.eq_ignore_ascii_case("localhost")
+        || is_listed(name, names)
+}
+
+impl Head {
+    /// Whether no outsider controls the name in `Host`.
+    pub fn has_own_host(&self, names: &[String]) -> bool {
+        is_own_name(self.host(), names)
+    }
+
+    /// Whether a browser has sent it. A page can set `User-Agent`, but it can neither leave out `Accept-Language` nor
+    /// add a header that begins with `Sec-`. Node's `fetch` sends a language too, and a mode without a site, as no
+    /// browser does.
+    fn is_from_browser(&self) -> bool {
+        let has = |name: &'static str| self.header(name).is_some();
+        // PowerShell and many health checkers name themselves as browsers do.
+        let is_of_browser = |agent: &str| {
+            agent.starts_with("Mozilla/")
+                && !["PowerShell/", "compatible;"].iter().any(|word| agent.contains(word))
+        };
+        self.header("User-Agent").is_some_and(is_of_browser)
+            || has("Sec-Fetch-Site")
+            || has("Origin")
+            || has("Accept-Language") && !has("Sec-Fetch-Mode")
+    }
+
+    /// Whether a browser asks by a name that may be a foreign page's own. Other clients may use any name.
+    pub fn is_by_foreign_name(&self, names: &[String]) -> bool {
+        self.is_from_browser() && !self.has_own_host(names)
+    }
+
+    /// Whether a page has sent it whose origin is not listed.
+    pub fn is_from_unlisted_page(&self, names: &[String]) -> bool {
+        self.header("Origin").is_some() && !self.origin().is_some_and(|name| is_listed(name, names))
+    }
+
+    /// Whether the browser says that a page of another origin has sent it, also one that asks for an image.
+    pub fn is_from_other_site(&self) -> bool {
+        matches!(self.header("Sec-Fetch-Site"), Some("cross-site" | "same-site"))
+    }
+
+    /// Whether it comes from a page that this very listener has served, or from no page at all.
+    pub fn is_from_own_page(&self, names: &[String]) -> bool {
+        let site = self.header("Sec-Fetch-Site");
+        if site.is_some_and(|site| site != "same-origin") {
+            return false;
+        }
+        let Some(name) = self.origin() else { return true };
+        let whole = self.header("Origin").and_then(|origin| origin.split_once("://"));
+        let host = self.header("Host").unwrap_or_default();
+        // A proxy may put its own target into `Host`, or drop the port. Then the page must have a listed name, or an
+        // address for which the browser says that the call goes to the page's own origin.
+        whole.is_some_and(|(_, from)| from.eq_ignore_ascii_case(host))
+            || is_listed(name, names)
+            || site.is_some() && is_own_name(name, names)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_names_that_no_outsider_controls_lead_here() {
+        let names = ["console.example.org".to_owned()];
+        let passes =
+            |host: &str| Head::new("GET", "/").with(&[("host", host)]).has_own_host(&names);
+        for ours in [
+            "127.0.0.1:8080",
+            "[::1]:8080",
+            "[::1]",
+            "10.0.0.7",
+            "localhost",
+            "LocalHost:1",
+            "Console.example.org:8080",
+        ] {
+            assert!(passes(ours), "{ours}");
+        }
+        for foreign in ["", "evil.example:8080", "localhost.evil.example", "127.0.0.1.evil.example"]
+        {
+            assert!(!passes(foreign), "{foreign}");
+        }
+    }
+
+    fn is_browser(headers: &[(&str, &str)]) -> bool {
+        Head::new("GET", "/").with(headers).is_from_browser()
+    }
+
+    #[test]
+    fn a_page_cannot_hide_its_browser() {
+        let (agent, language) = (("User-Agent", "node"), ("Accept-Language", "*"));
+        let (mode, site) = (("Sec-Fetch-Mode", "cors"), ("Sec-Fetch-Site", "same-origin"));
+        assert!(is_browser(&[agent, language]) && is_browser(&[agent, language, mode, site]));
+        assert!(!is_browser(&[agent]) && !is_browser(&[agent, language, mode]));
+    }
+
+    #[test]
+    fn powershell_and_health_checkers_are_no_browsers() {
+        let agent = ("User-Agent", "Mozilla/5.0 (Windows NT 10.0; en-US) WindowsPowerShell/5.1");
+        assert!(!is_browser(&[agent]) && is_browser(&[("User-Agent", "Mozilla/5.0")]));
+        assert!(!is_browser(&[("User-Agent", "Mozilla/5.0 (compatible; Checker/2.0)")]));
+        assert!(is_browser(&[agent, ("Accept-Language", "en")]), "a page may choose this name");
+    }
+}

@@ -1,0 +1,192 @@
+//! The memory and the threads that the HTTP requests of a node may take together, and each user's share of them.
+//!
+//! The sizes here are for a process with [`UNIT_BYTES`] of memory. They grow with it, up to [`SCALE_MAX`] times.
+//! A request takes its parts in the order of [`Share`]'s functions, so that no two wait for each other.
+
+use std::path::Path;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use rustix::process::{Resource, getrlimit};
+
+use super::pool::{Held, Pool};
+use super::workers::{Job, Workers};
+
+const UNIT_BYTES: usize = 512 << 20;
+const SCALE_MAX: usize = 16;
+/// A user's requests under way. There are four such shares, and two of each kind of memory.
+const REQUESTS: usize = 64;
+const BODY_BYTES: usize = 16 << 20;
+const PARSED_BYTES: usize = 40 << 20;
+const ANSWER_BYTES: usize = 32 << 20;
+/// A request has so much of each kind without asking.
+const FREE_BYTES: usize = 32 << 10;
+/// How long one computation may take.
+const JOB_MAX: Duration = Duration::from_secs(20);
+
+/// See the module.
+#[derive(Clone)]
+pub struct Budget(Arc<Pools>);
+
+struct Pools {
+    memory: usize,
+    scale: usize,
+    requests: Pool,
+    bodies: Pool,
+    parsed: Pool,
+    answers: Pool,
+    threads: Pool,
+    workers: Workers,
+}
+
+impl Budget {
+    /// The budget for the memory that this process may take.
+    pub fn of_this_process() -> Self {
+        static MEMORY: LazyLock<usize> = LazyLock::new(memory_limit);
+        Self::new(*MEMORY)
+    }
+
+    /// The budget of a process with so many bytes.
+    pub fn new(memory: usize) -> Self {
+        let scale = (memory / UNIT_BYTES).clamp(1, SCALE_MAX);
+        let bytes = |share: usize| Pool::new(share * scale, 2).with_free(FREE_BYTES);
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        // Each job's memory grows with the scale too, so few run at once.
+        let threads = if scale == SCALE_MAX { (cores / 2).clamp(1, 4) } else { 1 };
+        Self(Arc::new(Pools {
+            memory,
+            scale,
+            requests: Pool::new(REQUESTS * scale, 4),
+            bodies: bytes(BODY_BYTES),
+            parsed: bytes(PARSED_BYTES),
+            answers: bytes(ANSWER_BYTES),
+            threads: Pool::new(threads, if scale > 1 { 3 } else { 2 }),
+            workers: Workers::default(),
+        }))
+    }
+
+    /// The memory of the process.
+    pub fn memory(&self) -> usize {
+        self.0.memory
+    }
+
+    /// A size for a process of 512 MiB, grown with the memory of this one.
+    pub fn scaled(&self, size: usize) -> usize {
+        size * self.0.scale
+    }
+
+    /// The share of a user.
+    pub fn share(&self, user: &str) -> Share {
+        Share { budget: self.clone(), user: user.into() }
+    }
+}
+
+/// One user's part of a [`Budget`].
+#[derive(Clone)]
+pub struct Share {
+    /// The whole.
+    pub budget: Budget,
+    /// The name under which it is counted.
+    pub user: Arc<str>,
+}
+
+impl Share {
+    /// Places for requests under way.
+    pub fn requests(&self) -> Held {
+        self.budget.0.requests.empty(&self.user)
+    }
+
+    /// Memory for the bytes of a body.
+    pub fn bodies(&self) -> Held {
+        self.budget.0.bodies.empty(&self.user)
+    }
+
+    /// Memory for all that a request makes of its body.
+    pub fn parsed(&self) -> Held {
+        self.budget.0.parsed.empty(&self.user)
+    }
+
+    /// Memory for an answer until it has left. Nobody may wait for it: the answer is there already.
+    pub fn answers(&self) -> Held {
+        self.budget.0.answers.empty(&self.user)
+    }
+
+    /// Runs `work` when the user's thread is free. None if it has panicked.
+    pub async fn work<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Job) -> T + Send + 'static,
+    ) -> Option<T> {
+        let mut place = self.budget.0.threads.empty(&self.user);
+        place.wait_for(1).await;
+        self.budget.0.workers.run(place, JOB_MAX, work).await
+    }
+}
+
+/// The least of the machine's memory, the limits of the process, and those of its control groups.
+fn memory_limit() -> usize {
+    let read = |path: &Path| std::fs::read_to_string(path).ok();
+    let of_process = [Resource::Data, Resource::As].map(|kind| getrlimit(kind).current);
+    let limits = of_process.into_iter().flatten().chain(limits_in_files(&read));
+    limits.min().and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(usize::MAX)
+}
+
+fn limits_in_files(read: &dyn Fn(&Path) -> Option<String>) -> Vec<u64> {
+    let machine = read(Path::new("/proc/meminfo")).and_then(|text| {
+        let kib = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+        Some(kib.split_whitespace().next()?.parse::<u64>().ok()? << 10)
+    });
+    let mut found = Vec::from_iter(machine);
+    for line in read(Path::new("/proc/self/cgroup")).unwrap_or_default().lines() {
+        let (root, file, group) = match line.splitn(3, ':').collect::<Vec<_>>()[..] {
+            [_, "", group] => ("/sys/fs/cgroup", "memory.max", group),
+            [_, "memory", group] => ("/sys/fs/cgroup/memory", "memory.limit_in_bytes", group),
+            _ => continue,
+        };
+        let groups = Path::new(group.trim_start_matches('/')).ancestors();
+        let texts = groups.filter_map(|group| read(&Path::new(root).join(group).join(file)));
+        found.extend(texts.filter_map(|text| text.trim().parse::<u64>().ok()));
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_limit_of_a_group_above_the_own_counts() {
+        let files = [
+            ("/proc/meminfo", "MemTotal:  4 kB\nMemFree: 1 kB\n"),
+            (
+                "/proc/self/cgroup",
+                "5:memory:/docker/x\n3:cpu:/y\n0::/system.slice/vltava.service\n",
+            ),
+            ("/sys/fs/cgroup/memory/memory.limit_in_bytes", "3000\n"),
+            ("/sys/fs/cgroup/system.slice/vltava.service/memory.max", "max\n"),
+            ("/sys/fs/cgroup/system.slice/memory.max", "2000\n"),
+        ];
+        let read = |path: &Path| {
+            files.iter().find(|(name, _)| Path::new(name) == path).map(|file| file.1.to_owned())
+        };
+        assert_eq!(limits_in_files(&read), [4_096, 3_000, 2_000]);
+    }
+
+    #[tokio::test]
+    async fn a_user_with_endless_work_leaves_a_thread_to_others() {
+        let budget = Budget::new(UNIT_BYTES);
+        let (busy, other) = (budget.share("busy"), budget.share("other"));
+        let endless = || {
+            busy.work(|job| {
+                while !job.is_over() {
+                    std::thread::sleep(Duration::from_millis(1));
+                }
+            })
+        };
+        tokio::select! {
+            biased;
+            _ = endless() => panic!("the other user has waited for it"),
+            _ = endless() => panic!("the other user has waited for it"),
+            done = other.work(|_| 7) => assert_eq!(done, Some(7)),
+        }
+    }
+}

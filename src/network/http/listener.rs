@@ -1,0 +1,181 @@
+//! The one listener of HTTP: accepts connections within limits, makes the handshake of TLS, and keeps the certificates
+//! up to date. The console, the schema registry and the metrics endpoint each bring their limits and a handler.
+
+use std::io;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::net::TcpStream;
+use tokio::sync::{Semaphore, watch};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::pool::Pool;
+use super::server::serve_within;
+use super::visits::{Certified, Visit, Visits};
+use super::{Head, Limits, Reply, Stream, Upload};
+use crate::{blocking, tls};
+
+/// How long a client may take for the handshake of TLS.
+const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
+/// How often changed certificates are looked for.
+const RELOAD_EVERY: Duration = Duration::from_secs(10);
+/// How long to wait after a connection could not be accepted.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// How many connections of one address may have sent a long head, whose memory they keep. There are two such shares.
+const LONG_HEADS_MAX: usize = 256;
+
+/// Answers the requests of a listener. It limits its own time.
+pub trait Service {
+    /// The response to one request on the connection `visit`.
+    fn answer<'a>(
+        &'a self,
+        head: Head,
+        upload: Upload,
+        visit: &'a Visit,
+    ) -> Pin<Box<dyn Future<Output = Reply> + 'a>>;
+}
+
+/// See the module.
+#[derive(Clone)]
+pub struct Listener {
+    /// Its name in the log.
+    pub name: &'static str,
+    /// The bound socket, listening already.
+    pub socket: Arc<std::net::TcpListener>,
+    /// The certificate that clients see; none for plain HTTP.
+    pub tls: Option<Arc<tls::Server>>,
+    /// How many connections there may be. Then those without a user give way, or more wait.
+    pub connections_max: usize,
+    /// How many of them one address may have; more are closed.
+    pub per_address_max: usize,
+    /// The limits of each.
+    pub limits: Limits,
+}
+
+/// The parts that all connections share.
+struct Shared {
+    listener: Listener,
+    service: Rc<dyn Service>,
+    long_heads: Pool,
+    /// Tells the connections to look at their clients' certificates again.
+    reloads: watch::Sender<()>,
+}
+
+impl Listener {
+    /// Serves until the socket fails. The connections run in the caller's `LocalSet`, and end with this future.
+    pub async fn run(self, service: Rc<dyn Service>) -> io::Result<()> {
+        let socket = tokio::net::TcpListener::from_std(self.socket.try_clone()?)?;
+        let (name, places) = (self.name, Arc::new(Semaphore::new(self.connections_max)));
+        let addresses = Pool::new(self.per_address_max, self.connections_max);
+        let (long_heads, reloads) = (Pool::new(LONG_HEADS_MAX, 2), watch::Sender::new(()));
+        let shared = Rc::new(Shared { listener: self, service, long_heads, reloads });
+        let (mut visits, mut tasks) = (Visits::default(), JoinSet::new());
+        tasks.spawn_local(shared.clone().reload());
+        loop {
+            while tasks.try_join_next().is_some() {}
+            let Ok(place) = places.clone().acquire_owned().await else { return Ok(()) };
+            let (stream, peer) = match socket.accept().await {
+                Ok(accepted) => accepted,
+                // One client's problem, or the node has no file to spare: neither lasts.
+                Err(error) => {
+                    tracing::warn!(listener = name, %error, "a connection could not be accepted");
+                    sleep(ACCEPT_PAUSE).await;
+                    continue;
+                }
+            };
+            let address = peer.ip().to_canonical();
+            let mut counted = addresses.empty(&address.to_string());
+            if !counted.try_grow_to(1) {
+                tracing::debug!(listener = name, %peer, "this address has too many connections");
+                continue;
+            }
+            if places.available_permits() == 0 {
+                visits.dismiss_one();
+            }
+            let (shared, visit) = (shared.clone(), visits.add(address));
+            tasks.spawn_local(async move {
+                let _places = (place, counted);
+                shared.attend(stream, peer, &visit).await;
+            });
+        }
+    }
+}
+
+impl Shared {
+    async fn attend(&self, stream: TcpStream, peer: SocketAddr, visit: &Visit) {
+        let ended = tokio::select! {
+            ended = self.serve(stream, visit) => ended,
+            () = visit.dismissal.notified() => Err("the listener is full".to_owned()),
+            why = self.revocation(visit) => Err(why),
+        };
+        if let Err(error) = ended {
+            tracing::debug!(listener = self.listener.name, %peer, error, "a connection has ended");
+        }
+    }
+
+    async fn serve(&self, stream: TcpStream, visit: &Visit) -> Result<(), String> {
+        // A body must not wait until its head has been acknowledged.
+        stream.set_nodelay(true).map_err(|error| error.to_string())?;
+        let stream: Box<dyn Stream> = match &self.listener.tls {
+            None => Box::new(stream),
+            Some(tls) => Box::pin(protect(stream, tls, visit)).await?,
+        };
+        let long_head = self.long_heads.empty(&visit.address.to_string());
+        let handler = |head, upload| self.service.answer(head, upload, visit);
+        serve_within(stream, self.listener.limits, long_head, &handler).await
+    }
+
+    /// Ends with the reason when the certificate of the client counts no more.
+    async fn revocation(&self, visit: &Visit) -> String {
+        let mut reloads = self.reloads.subscribe();
+        loop {
+            // It cannot fail: the sender is a part of this listener.
+            let _ = reloads.changed().await;
+            if let Some(Err(why)) = visit.certified().map(|certified| certified.check()) {
+                return why;
+            }
+        }
+    }
+
+    /// Reads certificates and revocation lists again that have changed.
+    async fn reload(self: Rc<Self>) {
+        let (listener, Some(tls)) = (self.listener.name, &self.listener.tls) else { return };
+        loop {
+            sleep(RELOAD_EVERY).await;
+            let tls = tls.clone();
+            match blocking::spawn_blocking(move || tls.reload()).await {
+                Ok(Ok(true)) => {
+                    tracing::info!(listener, "the listener uses new certificates");
+                    self.reloads.send_replace(());
+                }
+                Ok(Err(why)) => {
+                    tracing::warn!(listener, why, "the listener keeps its certificates")
+                }
+                Ok(Ok(false)) | Err(_) => {}
+            }
+        }
+    }
+}
+
+/// Makes the handshake, and tells `visit` of the client's certificate.
+async fn protect(
+    stream: TcpStream,
+    tls: &Arc<tls::Server>,
+    visit: &Visit,
+) -> Result<Box<dyn Stream>, String> {
+    let accepting = tokio_rustls::TlsAcceptor::from(tls.config()).accept(stream);
+    let stream = timeout(HANDSHAKE_MAX, accepting).await;
+    let stream = stream.map_err(|_| "the handshake takes too long")?;
+    let stream = stream.map_err(|error| tls::explain(&error))?;
+    if let Some(chain) = stream.get_ref().1.peer_certificates() {
+        let certified = Certified::new(tls.clone(), chain)?;
+        // The lists may have changed during the handshake.
+        certified.check()?;
+        visit.certify(certified);
+    }
+    Ok(Box::new(stream))
+}

@@ -1,0 +1,204 @@
+//! The body of a request: its pieces, unpacked if they come in gzip, and the whole of it within a user's share.
+
+use std::time::Duration;
+
+use bytes::{Buf, Bytes};
+use flate2::{Decompress, FlushDecompress, Status};
+use http_body_util::BodyExt as _;
+use hyper::body::{Body as _, Incoming};
+use tokio::time::timeout;
+
+use super::Head;
+use super::pace::Peer;
+use super::pool::{Held, Pool};
+
+/// The most that one step unpacks.
+const UNPACKED_BYTES: usize = 32 << 10;
+/// How long a body that is a little too long is read before its refusal.
+const REFUSED_MAX: Duration = Duration::from_secs(2);
+/// The size of gzip's window, as a power of two.
+const WINDOW_BITS: u8 = 15;
+
+/// The body of a request, which has not been read yet.
+pub struct Upload {
+    incoming: Incoming,
+    piece_max: Duration,
+    peer: Peer,
+    coding: Coding,
+}
+
+enum Coding {
+    Plain,
+    Gzip(Gzip),
+    Unknown,
+}
+
+#[derive(Default)]
+struct Gzip {
+    /// None between two members.
+    member: Option<Decompress>,
+    packed: Bytes,
+    /// Whether the last step may have left something in `member`.
+    was_full: bool,
+}
+
+/// The reason why the body of a request was not read.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Unread {
+    /// It is longer than allowed.
+    TooLong,
+    /// The peer is too slow.
+    TooSlow,
+    /// The peer is gone, or has sent something else than HTTP.
+    Broken,
+    /// There is no memory for it now.
+    Busy,
+    /// It is in an encoding that cannot be read, as this text says.
+    Encoding(&'static str),
+}
+
+const NOT_GZIP: Unread = Unread::Encoding("The body is not whole gzip, as Content-Encoding says.");
+
+impl Upload {
+    pub(super) fn new(head: &Head, incoming: Incoming, piece_max: Duration, peer: Peer) -> Self {
+        let named = head.header("Content-Encoding").map(str::to_ascii_lowercase);
+        let coding = match named.as_deref().unwrap_or_default().trim() {
+            // Some clients name their character set here.
+            "" | "identity" | "utf-8" | "utf8" => Coding::Plain,
+            "gzip" | "x-gzip" => Coding::Gzip(Gzip::default()),
+            _ => Coding::Unknown,
+        };
+        Self { incoming, piece_max, peer, coding }
+    }
+
+    /// The sender, to notice that it goes while its answer is made.
+    pub fn peer(&self) -> Peer {
+        self.peer.clone()
+    }
+
+    /// The next piece of the body, or none at its end. The caller limits the time and the size.
+    pub async fn piece(&mut self) -> Result<Option<Bytes>, Unread> {
+        let gzip = match &mut self.coding {
+            Coding::Plain => return receive(&mut self.incoming).await,
+            Coding::Gzip(gzip) => gzip,
+            Coding::Unknown => {
+                let refusal = Unread::Encoding("Content-Encoding must be gzip, or be left out.");
+                return receive(&mut self.incoming).await?.map_or(Ok(None), |_| Err(refusal));
+            }
+        };
+        if gzip.packed.is_empty() && !gzip.was_full {
+            match receive(&mut self.incoming).await? {
+                Some(packed) => gzip.packed = packed,
+                None => return if gzip.member.is_none() { Ok(None) } else { Err(NOT_GZIP) },
+            }
+        }
+        // A few bytes may unpack for a long time.
+        tokio::task::yield_now().await;
+        gzip.unpack().map(Some)
+    }
+
+    /// Reads a small body only to drop it. A client would miss its answer if its request were cut off.
+    pub async fn discard(mut self, bytes_max: usize, time_max: Duration) {
+        let is_small = self.incoming.size_hint().lower() <= bytes_max as u64;
+        let reading = async {
+            let mut bytes = 0;
+            while bytes <= bytes_max
+                && let Ok(Some(piece)) = receive(&mut self.incoming).await
+            {
+                bytes += piece.len();
+            }
+        };
+        if is_small {
+            let _ = timeout(time_max, reading).await;
+        }
+    }
+
+    /// The whole body as it was sent, if it has at most `bytes_max` and arrives within `time_max`.
+    pub async fn read(self, bytes_max: usize, time_max: Duration) -> Result<Vec<u8>, Unread> {
+        let mut room = Pool::new(0, 0).with_free(bytes_max).empty("");
+        Self { coding: Coding::Plain, ..self }.read_within(&mut room, bytes_max, time_max).await
+    }
+
+    /// The same for JSON, which is unpacked. `room` is empty before, and covers the body afterwards.
+    pub async fn read_json(
+        self,
+        room: &mut Held,
+        bytes_max: usize,
+        time_max: Duration,
+    ) -> Result<Vec<u8>, Unread> {
+        let body = self.read_within(room, bytes_max, time_max).await?;
+        check_start(&body).map(|()| body)
+    }
+
+    async fn read_within(
+        mut self,
+        room: &mut Held,
+        bytes_max: usize,
+        time_max: Duration,
+    ) -> Result<Vec<u8>, Unread> {
+        let announced = usize::try_from(self.incoming.size_hint().lower()).unwrap_or(usize::MAX);
+        if announced > bytes_max {
+            self.discard(2 * bytes_max, REFUSED_MAX).await;
+            return Err(Unread::TooLong);
+        }
+        let known = if matches!(self.coding, Coding::Plain) { announced } else { 0 };
+        timeout(time_max, room.wait_for(known)).await.map_err(|_| Unread::Busy)?;
+        let reading = async {
+            let mut body = Vec::with_capacity(known);
+            loop {
+                let piece = timeout(self.piece_max, self.piece()).await;
+                let Some(piece) = piece.map_err(|_| Unread::TooSlow)?? else { break };
+                if body.len() + piece.len() > bytes_max {
+                    return Err(Unread::TooLong);
+                }
+                make_room(room, body.len() + piece.len(), bytes_max).await?;
+                body.extend_from_slice(&piece);
+            }
+            body.shrink_to_fit();
+            room.shrink_to(body.len());
+            Ok(body)
+        };
+        timeout(time_max, reading).await.unwrap_or(Err(Unread::TooSlow))
+    }
+}
+
+/// Makes `room` cover the `bytes` of a body whose size is not known. Once that is not small, it waits for `likely`
+/// bytes. More it gets only if they are free, so that no two bodies wait for each other.
+pub async fn make_room(room: &mut Held, bytes: usize, likely: usize) -> Result<(), Unread> {
+    if bytes > room.amount() && room.is_empty() {
+        room.wait_for(bytes.max(likely)).await;
+    }
+    if room.try_grow_to(bytes) { Ok(()) } else { Err(Unread::Busy) }
+}
+
+/// Names the encodings that would only look like wrong JSON.
+pub const fn check_start(body: &[u8]) -> Result<(), Unread> {
+    match body {
+        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0, 1..=255, ..] | [1..=255, 0, ..] => {
+            Err(Unread::Encoding("The body is UTF-16: send it as UTF-8."))
+        }
+        [0x1f, 0x8b, ..] => Err(Unread::Encoding("The body is gzip: send Content-Encoding: gzip.")),
+        _ => Ok(()),
+    }
+}
+
+async fn receive(incoming: &mut Incoming) -> Result<Option<Bytes>, Unread> {
+    let Some(frame) = incoming.frame().await else { return Ok(None) };
+    Ok(Some(frame.map_err(|_| Unread::Broken)?.into_data().unwrap_or_default()))
+}
+
+impl Gzip {
+    fn unpack(&mut self) -> Result<Bytes, Unread> {
+        if self.member.is_none() && self.packed.is_empty() {
+            return Ok(Bytes::new());
+        }
+        let member = self.member.get_or_insert_with(|| Decompress::new_gzip(WINDOW_BITS));
+        let (before, mut unpacked) = (member.total_in(), Vec::with_capacity(UNPACKED_BYTES));
+        let status = member.decompress_vec(&self.packed, &mut unpacked, FlushDecompress::None);
+        let has_ended = status.map_err(|_| NOT_GZIP)? == Status::StreamEnd;
+        self.packed.advance((member.total_in() - before) as usize);
+        self.was_full = !has_ended && unpacked.len() == unpacked.capacity();
+        self.member.take_if(|_| has_ended);
+        Ok(unpacked.into())
+    }
+}

@@ -1,0 +1,120 @@
+//! Threads for the long computations of requests.
+//!
+//! They are not those of the blocking pool: the allocator keeps the largest heap that each thread has had, so a few
+//! large jobs would take their memory once for every thread of that pool.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use crate::{blocking, random};
+
+type Task = Box<dyn FnOnce() + Send>;
+
+/// One computation. It asks between its steps whether it should end.
+pub struct Job {
+    is_dropped: Arc<AtomicBool>,
+    end: Instant,
+}
+
+impl Job {
+    /// A job that may take `time` from now on.
+    pub fn lasting(time: Duration) -> Self {
+        Self { is_dropped: Arc::default(), end: Instant::now() + time }
+    }
+
+    /// Whether its time is up, or nobody waits for its result any more.
+    pub fn is_over(&self) -> bool {
+        self.is_dropped.load(Ordering::Relaxed) || Instant::now() >= self.end
+    }
+}
+
+/// Tells a job that nobody waits for it.
+struct Waiter(Arc<AtomicBool>);
+
+impl Drop for Waiter {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+/// See the module. There are as many threads as there have been jobs at once, so the callers limit those.
+#[derive(Default)]
+pub struct Workers {
+    idle: Arc<Mutex<Vec<mpsc::SyncSender<Task>>>>,
+}
+
+impl Workers {
+    /// Runs `work`, which has `time`, and keeps `place` until it has ended. None if it has panicked.
+    pub async fn run<T: Send + 'static>(
+        &self,
+        place: impl Send + 'static,
+        time: Duration,
+        work: impl FnOnce(&Job) -> T + Send + 'static,
+    ) -> Option<T> {
+        let job = Job::lasting(time);
+        let _waiter = Waiter(job.is_dropped.clone());
+        if random::seeded(|_| ()).is_some() {
+            // A simulation has one thread.
+            return blocking::spawn_blocking(move || (work(&job), place).0).await.ok();
+        }
+        let known = self.idle.lock().pop();
+        let thread = known.or_else(start)?;
+        let (idle, again, (reply, result)) =
+            (self.idle.clone(), thread.clone(), oneshot::channel());
+        let task = move || {
+            let done = work(&job);
+            idle.lock().push(again);
+            drop(place);
+            drop(reply.send(done));
+        };
+        thread.try_send(Box::new(task)).ok()?;
+        result.await.ok()
+    }
+}
+
+/// A thread that ends with its sender, or with a panic of a task.
+fn start() -> Option<mpsc::SyncSender<Task>> {
+    let (sender, tasks) = mpsc::sync_channel::<Task>(1);
+    let thread = std::thread::Builder::new().name("http-worker".to_owned());
+    let started = thread.spawn(move || tasks.into_iter().for_each(|task| task()));
+    started.inspect_err(|error| tracing::warn!(%error, "a worker cannot be started")).ok()?;
+    Some(sender)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LONG: Duration = Duration::from_secs(3_600);
+
+    #[tokio::test]
+    async fn a_job_ends_when_nobody_waits_for_it() {
+        let (workers, (place, freed)) = (Workers::default(), oneshot::channel::<()>());
+        let (begin, begun) = oneshot::channel();
+        let endless = workers.run(place, LONG, move |job| {
+            begin.send(()).expect("the test waits");
+            while !job.is_over() {
+                std::thread::sleep(Duration::from_millis(1));
+            }
+        });
+        tokio::select! {
+            _ = endless => panic!("somebody has waited for it"),
+            _ = begun => {}
+        }
+        assert!(tokio::time::timeout(Duration::from_secs(60), freed).await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn jobs_in_turn_share_a_thread_and_a_panic_ends_only_its_job() {
+        let workers = Workers::default();
+        let thread = async || workers.run((), LONG, |_| std::thread::current().id()).await;
+        assert_eq!(thread().await, thread().await);
+        assert_eq!(workers.run::<()>((), LONG, |_| panic!("planted")).await, None);
+        assert!(thread().await.is_some());
+    }
+}

@@ -1,0 +1,167 @@
+//! The login of a client that hands over its password or its token, as over HTTP.
+//!
+//! It is a whole exchange of SASL with both sides in this process. So the users, the checks and the end of the session
+//! are those of a listener of Kafka's protocol.
+
+use std::net::IpAddr;
+use std::sync::{Arc, Weak};
+
+use super::{Attempt, session_of};
+use crate::api::authorize::host_of;
+use crate::api::context::Context;
+use crate::blocking::spawn_blocking;
+use crate::principal::Principal;
+use crate::sasl::{
+    ClientExchange, Exchange, Failure, Identity, Login, Mechanism, ScramCredential, Step,
+    Users as _,
+};
+use crate::security::listener::{ListenerSecurity, Logins};
+use crate::security::users::UsersOf;
+use crate::types::Millis;
+
+/// The mechanisms with passwords, in the order in which they are tried.
+pub const WITH_PASSWORDS: [Mechanism; 3] =
+    [Mechanism::ScramSha512, Mechanism::ScramSha256, Mechanism::Plain];
+
+/// The proof of a client. It is never written or logged.
+#[derive(Clone)]
+pub enum Credentials {
+    /// For SCRAM or PLAIN.
+    Password {
+        /// The name of the user.
+        user: String,
+        /// The password.
+        password: String,
+    },
+    /// For OAUTHBEARER.
+    Token(String),
+    /// Something that no mechanism takes.
+    Unreadable,
+}
+
+/// A login that has succeeded.
+#[derive(Clone)]
+pub struct Grant {
+    /// Its user.
+    pub principal: Principal,
+    mechanism: Mechanism,
+    /// The end of its session, by the monotonic clock.
+    ends_ms: Option<Millis>,
+    /// The settings by which it was checked. They have the users of PLAIN.
+    security: Weak<ListenerSecurity>,
+    /// The stored keys that its password has matched.
+    scram: Option<ScramCredential>,
+}
+
+fn users(context: &Context) -> UsersOf {
+    UsersOf { image: context.image(), now_ms: context.clock.now() }
+}
+
+fn refusal(cause: impl Into<String>) -> Failure {
+    Failure { is_temporary: false, told: String::new(), logged: cause.into() }
+}
+
+impl Grant {
+    /// Whether its session goes on, and its user still has that password. Otherwise it needs another login.
+    pub fn is_current(&self, context: &Context, security: &Arc<ListenerSecurity>) -> bool {
+        self.ends_ms.is_none_or(|end| context.clock.monotonic() < end)
+            && self.security.ptr_eq(&Arc::downgrade(security))
+            && self.scram == users(context).scram(self.mechanism, self.principal.name())
+    }
+}
+
+impl Credentials {
+    /// Logs in by the mechanisms of a listener.
+    pub async fn check(
+        &self,
+        context: &Context,
+        security: &Arc<ListenerSecurity>,
+    ) -> Result<Grant, Failure> {
+        let logins =
+            security.logins.as_ref().ok_or_else(|| refusal("the listener has no logins"))?;
+        let users = users(context);
+        let (mechanism, identity) = match self {
+            Self::Token(token) => (Mechanism::OAuthBearer, by_token(context, logins, token).await?),
+            Self::Password { user, password } => {
+                by_password(logins, user, password, &users).await?
+            }
+            Self::Unreadable => return Err(refusal("the header is neither Basic nor Bearer")),
+        };
+        let reauth_max_ms = logins.reauth_max_ms(mechanism);
+        let (principal, session_ms) = session_of(&identity, reauth_max_ms, context.clock.now());
+        Ok(Grant {
+            scram: users.scram(mechanism, principal.name()),
+            ends_ms: (session_ms > 0).then(|| context.clock.monotonic().saturating_add(session_ms)),
+            security: Arc::downgrade(security),
+            principal,
+            mechanism,
+        })
+    }
+}
+
+/// Tells the log, the metrics and the audit log of a login over HTTP.
+pub fn report_login(
+    context: &Context,
+    (listener, peer): (&Arc<str>, IpAddr),
+    outcome: Result<&Principal, &Failure>,
+) {
+    Attempt { listener, peer: &peer, host: &host_of(peer), mechanism: "HTTP" }
+        .report(context, outcome);
+}
+
+async fn by_token(context: &Context, logins: &Logins, token: &str) -> Result<Identity, Failure> {
+    let exchange = logins.server.begin(Mechanism::OAuthBearer);
+    let mut exchange = exchange.ok_or_else(|| refusal("the listener takes no tokens"))?;
+    let mut message = format!("n,,\u{1}auth=Bearer {token}\u{1}\u{1}");
+    if let Some(wait) = exchange.key_wait(message.as_bytes()) {
+        Box::pin(wait.finish()).await;
+    }
+    let users = users(context);
+    loop {
+        match exchange.step(message.as_bytes(), &users, users.now_ms) {
+            Step::Done { identity, .. } => return Ok(identity),
+            Step::Failed(failure) => return Err(failure),
+            // The challenge is a refusal, whose cause comes after this answer.
+            Step::Challenge(_) => message = "\u{1}".to_owned(),
+        }
+    }
+}
+
+async fn by_password(
+    logins: &Logins,
+    user: &str,
+    password: &str,
+    users: &UsersOf,
+) -> Result<(Mechanism, Identity), Failure> {
+    let mut last = refusal("the listener takes no passwords");
+    for mechanism in WITH_PASSWORDS {
+        let Some(exchange) = logins.server.begin(mechanism) else { continue };
+        let login = Login::with_password(mechanism, user.to_owned(), password.to_owned());
+        let client = login.begin("").await.map_err(refusal)?;
+        let users = UsersOf { image: users.image.clone(), now_ms: users.now_ms };
+        match spawn_blocking(move || converse(client, exchange, &users)).await {
+            Ok(Ok(identity)) => return Ok((mechanism, identity)),
+            Ok(Err(failure)) => last = failure,
+            Err(error) => last = refusal(error.to_string()),
+        }
+    }
+    Err(last)
+}
+
+/// Plays both sides of a login. SCRAM hashes the password thousands of times.
+fn converse(
+    mut client: ClientExchange,
+    mut server: Exchange,
+    users: &UsersOf,
+) -> Result<Identity, Failure> {
+    let mut message = client.first().map_err(refusal)?;
+    loop {
+        match server.step(&message, users, users.now_ms) {
+            Step::Challenge(challenge) => {
+                message = client.step(&challenge).map_err(refusal)?.unwrap_or_default();
+            }
+            Step::Done { identity, .. } => return Ok(identity),
+            Step::Failed(failure) => return Err(failure),
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! Tells the log, the metrics and the audit log of the end of a login, on a listener of any protocol.
+
+use std::fmt::Display;
+use std::sync::Arc;
+
+use crate::api::context::Context;
+use crate::audit::Event;
+use crate::principal::Principal;
+use crate::sasl::Failure;
+use crate::security::vocabulary::OnOneLine;
+
+/// The facts of one login.
+pub(in crate::api) struct Attempt<'a> {
+    pub(in crate::api) listener: &'a Arc<str>,
+    pub(in crate::api) peer: &'a dyn Display,
+    /// The address of the peer, as ACLs write it.
+    pub(in crate::api) host: &'a str,
+    pub(in crate::api) mechanism: &'a str,
+}
+
+impl Attempt<'_> {
+    pub(in crate::api) fn report(&self, context: &Context, outcome: Result<&Principal, &Failure>) {
+        let Self { listener, peer, host, mechanism } = *self;
+        match outcome {
+            Ok(principal) => {
+                let principal = OnOneLine(principal.as_str());
+                tracing::debug!(%listener, %peer, mechanism, %principal, "logged in");
+                context.metrics.authentication.succeeded(listener);
+            }
+            Err(failure) => {
+                let why = &failure.logged;
+                tracing::info!(%listener, %peer, mechanism, why, "a login has failed");
+                if !failure.is_temporary {
+                    context.metrics.authentication.failed(listener);
+                }
+            }
+        }
+        let is_allowed = outcome.is_ok();
+        let Some(audit) = context.audit.as_ref().filter(|audit| audit.wants(is_allowed, "")) else {
+            return;
+        };
+        audit.record(Event {
+            timestamp: context.clock.now(),
+            node: context.node_id,
+            event: "authentication",
+            result: Event::result(is_allowed),
+            principal: outcome.map(Principal::as_str).unwrap_or_default().to_owned(),
+            host: host.to_owned(),
+            listener: listener.to_string(),
+            request: mechanism.to_owned(),
+            reason: outcome.err().map(|failure| failure.logged.clone()).unwrap_or_default(),
+            ..Event::default()
+        });
+    }
+}

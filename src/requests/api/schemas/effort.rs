@@ -1,0 +1,83 @@
+//! The work of requests: whose share it takes, how much one may do, and its quota.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::{Asked, Caller, Loaded, broken};
+use crate::api::context::Context;
+use crate::http::{Job, Share};
+use crate::principal::Principal;
+use crate::quota::{Client, Kind};
+use crate::registry::{Answer, Outcome};
+
+/// The memory of one schema with its references, on a node of 512 MiB. Each text within the limit of size fits.
+pub(super) const WEIGHT_MAX: usize = 80 << 20;
+/// A change that parses more, or takes longer, is decided while others may write.
+pub(super) const LIGHT_WEIGHT_MAX: usize = 32 << 20;
+pub(super) const LIGHT_TIME_MAX: Duration = Duration::from_millis(250);
+/// The client id of the quotas for this work.
+const CLIENT_ID: &str = "registry";
+
+/// The work that one decision may do.
+#[derive(Clone, Copy)]
+pub(super) struct Effort<'a> {
+    /// None for a request that is quick.
+    pub(super) job: Option<&'a Job>,
+    /// The weight of all schemas that it may parse.
+    pub(super) weight_max: usize,
+}
+
+impl Caller {
+    /// Its share of the node. Clients without a login are told apart by their addresses.
+    pub(super) fn share(&self, context: &Context) -> Share {
+        match self.principal == Principal::anonymous() {
+            true => context.schemas.budget.share(&self.address.to_string()),
+            false => context.schemas.budget.share(self.principal.as_str()),
+        }
+    }
+
+    /// Runs `work` on the thread of its share, and counts the time for the quota `request_percentage`. None if it has
+    /// panicked.
+    pub(super) async fn work<T: Send + 'static>(
+        &self,
+        context: &Arc<Context>,
+        work: impl FnOnce(&Job) -> T + Send + 'static,
+    ) -> Option<T> {
+        let (client, now) = (Client::new(&self.principal, Some(CLIENT_ID)), &context.clock);
+        let owed_ms = context.quotas.owed(Kind::Request, client, now.monotonic());
+        if owed_ms > 0 {
+            context.quotas.throttled(Kind::Request, client, owed_ms, now.monotonic());
+            sleep(Duration::from_millis(owed_ms.unsigned_abs())).await;
+        }
+        let (principal, node) = (self.principal.clone(), context.clone());
+        let metered = move |job: &Job| {
+            let began = Instant::now();
+            let done = work(job);
+            let percent = began.elapsed().as_secs_f64() * 100.0;
+            let client = Client::new(&principal, Some(CLIENT_ID));
+            node.quotas.record(Kind::Request, client, percent, node.clock.monotonic());
+            done
+        };
+        self.share(context).work(metered).await
+    }
+}
+
+impl Asked {
+    /// The outcome by this state, within the share of the caller.
+    pub(super) async fn work_out(
+        self: &Arc<Self>,
+        context: &Arc<Context>,
+        loaded: Arc<Loaded>,
+    ) -> Result<Outcome, Answer> {
+        if self.request.is_quick() {
+            return Ok(self.decide(context, &loaded.state, Effort { job: None, weight_max: 0 }));
+        }
+        let (asked, node) = (self.clone(), context.clone());
+        let deciding = move |job: &Job| {
+            asked.decide(&node, &loaded.state, Effort { job: Some(job), weight_max: usize::MAX })
+        };
+        self.caller.work(context, deciding).await.ok_or_else(broken)
+    }
+}

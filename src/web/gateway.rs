@@ -1,0 +1,212 @@
+//! The listener of `schema.registry.listener`: the schema registry and records over HTTP, behind a `door`.
+//!
+//! It finds out who sends each request, and hands that to the registry or to `rest`. Where any listener of the broker
+//! asks who its clients are, so does this one, unless a setting says otherwise.
+
+use std::io;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::api::schemas::Caller;
+use crate::door::logins::{Login, Refusal, credentials_in, is_secured};
+use crate::door::ticket::{Ticket, cost};
+use crate::door::{Door, DoorSpec};
+use crate::http::{Body, Head, Reply, Service, Unread, Upload, Visit};
+use crate::metrics::Page;
+use crate::principal::Principal;
+use crate::registry::{Answer, Request};
+use crate::rest::Rest;
+
+/// How many connections there may be.
+const CONNECTIONS_MAX: usize = 4_096;
+/// The longest body: the largest schema with its escapes, metadata and rules.
+const BODY_BYTES_MAX: usize = 3 << 20;
+/// How long the body of a request may take, and how long that of a response.
+const BODY_MAX: Duration = Duration::from_secs(60);
+/// The longest body that is read before a refusal, and the time for it.
+const REFUSED_BYTES_MAX: usize = 16 * 1024;
+const REFUSED_MAX: Duration = Duration::from_secs(4);
+/// The types of answers, the usual one first.
+const TYPES: [&str; 3] = [
+    "application/vnd.schemaregistry.v1+json",
+    "application/vnd.schemaregistry+json",
+    "application/json",
+];
+
+/// Serves until the socket fails.
+pub async fn serve_gateway(spec: DoorSpec) -> io::Result<()> {
+    let door = Door::new("registry", spec);
+    let (listener, rest) = (door.listener(CONNECTIONS_MAX), Rest::new(door.clone()));
+    listener.run(Rc::new(Gateway { door, rest })).await
+}
+
+struct Gateway {
+    door: Rc<Door>,
+    rest: Rest,
+}
+
+impl Service for Gateway {
+    fn answer<'a>(
+        &'a self,
+        head: Head,
+        upload: Upload,
+        visit: &'a Visit,
+    ) -> Pin<Box<dyn Future<Output = Reply> + 'a>> {
+        Box::pin(async move {
+            let mut reply = match self.admit(&head, visit).await {
+                Ok(login) => {
+                    let caller =
+                        Caller { principal: login.principal.clone(), address: visit.address };
+                    self.door.in_turns(&caller, self.route(&head, upload, &caller, login)).await
+                }
+                Err(refusal) => {
+                    // A client that gets 401 sends the request again.
+                    upload.discard(REFUSED_BYTES_MAX, REFUSED_MAX).await;
+                    refuse(&head, refusal)
+                }
+            };
+            if let Some(id) = head.header("X-Request-ID").filter(|id| id.is_ascii()) {
+                reply.headers.push(("X-Request-ID", id.to_owned()));
+            }
+            reply
+        })
+    }
+}
+
+impl Gateway {
+    /// The sender of a request, if it may be served.
+    async fn admit(&self, head: &Head, visit: &Visit) -> Result<Login, Answer> {
+        let (door, unauthorized) = (&self.door, |why: &str| Answer::error(40101, why));
+        let header = head.header("Authorization").filter(|_| door.has_users());
+        check_browser(head, &door.spec, header.is_some())?;
+        if !door.is_served().await {
+            return Err(Answer::error(50301, "This broker does not serve yet: ask another one"));
+        }
+        let login = match (header, visit.certified()) {
+            (Some(header), _) => door.log_in(credentials_in(header), visit.address).await,
+            (None, Some(certified)) => {
+                certified.check().map(|()| Login::by_certificate(certified)).or(Err(Refusal::Wrong))
+            }
+            (None, None) => Ok(Login::anonymous()),
+        };
+        let login = login.map_err(|refusal| match refusal {
+            Refusal::Wrong => {
+                unauthorized("Unauthorized: the user, the password or the token is wrong")
+            }
+            Refusal::Unavailable => {
+                Answer::error(50301, "The login cannot be checked now: try again")
+            }
+        })?;
+        if login.principal != Principal::anonymous() {
+            visit.has_user.set(true);
+            return Ok(login);
+        }
+        // Listeners may be added while the broker runs.
+        let config = door.spec.registry.context().config.load_full();
+        if !door.has_users() && !is_secured(&config) {
+            return Ok(login);
+        }
+        let has_proof = header.is_some() || visit.certified().is_some();
+        match (has_proof || config.schema_registry_allow_anonymous(), door.has_users()) {
+            // `schema.registry.allow.anonymous` opens the schemas, never the records.
+            (true, _) if Rest::serves(&head.path) => {
+                Err(unauthorized("Unauthorized: records need a user of the cluster"))
+            }
+            (true, _) => Ok(login),
+            (false, true) => Err(unauthorized("Unauthorized: log in as a user of the cluster")),
+            (false, false) => Err(unauthorized("Unauthorized: show a client certificate")),
+        }
+    }
+
+    async fn route(&self, head: &Head, upload: Upload, caller: &Caller, login: Login) -> Reply {
+        if Rest::serves(&head.path) {
+            return Box::pin(self.rest.answer(head, upload, caller, Rc::new(login))).await;
+        }
+        let registry = &self.door.spec.registry;
+        let Some(mut ticket) = Ticket::take(registry.share(caller), upload.peer()).await else {
+            return refuse(head, busy());
+        };
+        if matches!(head.method.as_str(), "GET" | "HEAD") && head.path == "/metrics" {
+            let body = Page::from(registry.families()).to_text().into_bytes();
+            let headers = vec![("Content-Type", "text/plain; version=0.0.4".to_owned())];
+            return Reply { headers, ..reply(head, 200, Body::whole(body)) };
+        }
+        let answer = Box::pin(self.call(head, upload, caller, &mut ticket)).await;
+        let Answer { status, body } = answer.unwrap_or_else(|refusal| refusal);
+        ticket.send(body).map_or_else(|| refuse(head, busy()), |body| reply(head, status, body))
+    }
+
+    async fn call(
+        &self,
+        head: &Head,
+        upload: Upload,
+        caller: &Caller,
+        ticket: &mut Ticket,
+    ) -> Result<Answer, Answer> {
+        let body = ticket.read(upload, BODY_BYTES_MAX, BODY_MAX).await;
+        let body = body.map_err(|unread| match unread {
+            Unread::TooLong => Answer::error(
+                42209,
+                &format!("The schema is too large: a request has at most {BODY_BYTES_MAX} bytes"),
+            ),
+            Unread::TooSlow => Answer::error(408, "The request takes too long"),
+            Unread::Broken => Answer::error(400, "The request cannot be read"),
+            Unread::Busy => busy(),
+            Unread::Encoding(why) => Answer::error(400, why),
+        })?;
+        // The registry takes the body apart on the thread of a worker, after it has checked the rights.
+        if !ticket.reserve(cost(body.len(), 0)).await {
+            return Err(busy());
+        }
+        let method = if head.method == "HEAD" { "GET" } else { &head.method };
+        // Only old Java clients fail on fields that they do not know. The newer ones send this header.
+        let is_java = head.header("User-Agent").is_some_and(|agent| agent.starts_with("Java/"));
+        let takes_new_fields =
+            !is_java || head.header("Confluent-Accept-Unknown-Properties") == Some("true");
+        let request = Request { takes_new_fields, ..Request::new(method, &head.target(), body) };
+        let answer = ticket.while_wanted(self.door.spec.registry.call(caller, request)).await;
+        let gone = "The client has closed its connection. A change may have been stored";
+        answer.ok_or_else(|| Answer::error(408, gone))
+    }
+}
+
+/// Refuses the requests that a foreign page makes a browser send. `logs_in` says that the request is served only if its
+/// login is right: without users nobody checks the header, and a page may make one up.
+fn check_browser(head: &Head, spec: &DoorSpec, logs_in: bool) -> Result<(), Answer> {
+    let is_foreign = head.is_from_unlisted_page(&spec.host_names);
+    // A foreign name has neither this certificate nor the browser's password for this listener.
+    let is_exposed = spec.tls.is_none() && !logs_in;
+    if is_foreign || is_exposed && head.is_by_foreign_name(&spec.host_names) {
+        let name = head.origin().filter(|_| is_foreign).unwrap_or(head.host());
+        let why = format!(
+            "Browsers may not ask by the name {name:?}: add it to schema.registry.host.names"
+        );
+        return Err(Answer::error(40301, &why));
+    }
+    Ok(())
+}
+
+fn busy() -> Answer {
+    Answer::error(50301, "Too many large requests are under way: try again")
+}
+
+fn refuse(head: &Head, refusal: Answer) -> Reply {
+    reply(head, refusal.status, Body::whole(refusal.body))
+}
+
+fn reply(head: &Head, status: u16, body: Body) -> Reply {
+    let accepted = head.header("Accept").unwrap_or_default();
+    let kind = TYPES.into_iter().find(|kind| accepted.contains(kind)).unwrap_or(TYPES[0]);
+    let mut headers =
+        vec![("Content-Type", kind.to_owned()), ("X-Content-Type-Options", "nosniff".to_owned())];
+    if status == 401 {
+        headers.push((
+            "WWW-Authenticate",
+            "Basic realm=\"schema-registry\", charset=\"UTF-8\"".to_owned(),
+        ));
+    }
+    Reply { status, headers, body, deadline: Instant::now() + BODY_MAX, patience: Duration::ZERO }
+}
