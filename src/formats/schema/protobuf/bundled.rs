@@ -3,9 +3,9 @@
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 
-use super::from_text;
 use super::names::{Names, Scope};
 use super::tree::File;
+use super::{Reading, from_text};
 use crate::schema::Strictness;
 
 struct Bundle {
@@ -17,7 +17,8 @@ static BUNDLE: LazyLock<Bundle> = LazyLock::new(|| {
     let mut bundle = Bundle { files: HashMap::new(), names: Names::new() };
     for part in include_str!("bundled.txt").split("== ").skip(1) {
         let (path, text) = part.split_once('\n').expect("a bundled file begins with its path");
-        let file = from_text::file(text, Strictness::Lenient).expect("a test reads these files");
+        let file = from_text::file(text, Strictness::Lenient, Reading::Exact)
+            .expect("a test reads these files");
         let file = Arc::new(file);
         bundle.names.add(&file).expect("the names of the bundled files are short");
         bundle.files.insert(path.trim(), file);

@@ -2,8 +2,8 @@
 
 use std::collections::HashMap;
 
-use super::Result;
 use super::tree::{Literal, Setting};
+use super::{Reading, Result};
 use crate::schema::SchemaError;
 
 /// The nesting of the value of an option.
@@ -15,6 +15,7 @@ pub(super) struct Cursor<'a> {
     pub(super) at: usize,
     elements: usize,
     elements_max: usize,
+    reading: Reading,
 }
 
 pub(super) fn is_word_byte(byte: u8) -> bool {
@@ -37,8 +38,8 @@ pub(super) fn error_at(text: &str, at: usize, message: &str) -> SchemaError {
 }
 
 impl<'a> Cursor<'a> {
-    pub(super) fn new(text: &'a str, elements_max: usize) -> Self {
-        Self { text, line_end: line_end(text), at: 0, elements: 0, elements_max }
+    pub(super) fn new(text: &'a str, elements_max: usize, reading: Reading) -> Self {
+        Self { text, line_end: line_end(text), at: 0, elements: 0, elements_max, reading }
     }
 
     pub(super) fn fail<T>(&self, message: &str) -> Result<T> {
@@ -113,22 +114,43 @@ impl<'a> Cursor<'a> {
 
     /// A string, together with those that follow it. The cursor stays behind the last quote.
     pub(super) fn string(&mut self) -> Result<String> {
-        let (mut result, mut end) = (String::new(), self.at);
+        Ok(self.string_and_bytes()?.0)
+    }
+
+    /// The same as the value of an option. Its escapes stand for bytes, which need not be UTF-8.
+    pub(super) fn string_value(&mut self) -> Result<Literal> {
+        let (letters, bytes) = self.string_and_bytes()?;
+        Ok(match (self.reading, String::from_utf8(bytes)) {
+            (Reading::Former, _) => Literal::Text(letters),
+            (Reading::Exact, Ok(text)) => Literal::Text(text),
+            (Reading::Exact, Err(error)) => Literal::Bytes(error.into_bytes()),
+        })
+    }
+
+    /// The string with a character for each escaped byte, and its bytes.
+    fn string_and_bytes(&mut self) -> Result<(String, Vec<u8>)> {
+        let (mut result, mut bytes, mut end) = (String::new(), Vec::new(), self.at);
         while let Some(quote @ (b'"' | b'\'')) = self.peek()? {
             let start = self.at;
             self.at += 1;
             loop {
-                match self.letter() {
+                let is_byte = self.rest().starts_with('\\') && !self.rest().starts_with("\\u");
+                let letter = match self.letter() {
                     None => return Err(error_at(self.text, start, "the string does not end")),
                     Some(letter) if letter == char::from(quote) => break,
-                    Some('\\') => result.push(self.escape()?),
-                    Some(letter) => result.push(letter),
+                    Some('\\') => self.escape()?,
+                    Some(letter) => letter,
+                };
+                result.push(letter);
+                match u8::try_from(letter) {
+                    Ok(byte) if is_byte => bytes.push(byte),
+                    _ => bytes.extend(letter.encode_utf8(&mut [0; 4]).as_bytes()),
                 }
             }
             end = self.at;
         }
         self.at = end;
-        Ok(result)
+        Ok((result, bytes))
     }
 
     fn letter(&mut self) -> Option<char> {
@@ -223,7 +245,7 @@ impl<'a> Cursor<'a> {
         match self.peek()? {
             Some(b'{') => self.map(b'}', depth + 1),
             Some(b'<') => self.map(b'>', depth + 1),
-            Some(b'"' | b'\'') => Ok(Literal::Text(self.string()?)),
+            Some(b'"' | b'\'') => self.string_value(),
             _ => Ok(Literal::Word(self.word()?.to_owned())),
         }
     }

@@ -15,19 +15,11 @@ use super::tree::{
     Method, Oneof, Range, Reserved, Scalar, Service, Setting, Syntax, Type,
 };
 use super::wire::{self, Fields, Input, Raw};
-use super::{Result, invalid};
+use super::{Reading, Result, invalid};
 
 const TYPE_GROUP: i32 = 10;
 
-/// The treatment of the groups in messages.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Groups {
-    Keep,
-    /// They become plain messages.
-    Flatten,
-}
-
-pub(super) fn file(bytes: &[u8], groups: Groups) -> Result<File> {
+pub(super) fn file(bytes: &[u8], reading: Reading) -> Result<File> {
     let fields = Fields::read(bytes)?;
     let syntax = match fields.text(12)?.as_deref() {
         Some("proto2") => Some(Syntax::Proto2),
@@ -46,8 +38,9 @@ pub(super) fn file(bytes: &[u8], groups: Groups) -> Result<File> {
         Ok(indexes.filter_map(|index| paths.get_mut(index)?.take()).collect())
     };
     let public_imports = take_paths(10)?;
-    // The canonical text has no weak imports.
-    take_paths(11)?;
+    if reading == Reading::Former {
+        take_paths(11)?;
+    }
 
     Ok(File {
         syntax,
@@ -55,7 +48,7 @@ pub(super) fn file(bytes: &[u8], groups: Groups) -> Result<File> {
         imports: paths.into_iter().flatten().collect(),
         public_imports,
         options: option_bytes::read(Owner::File, &fields.merged(8))?,
-        messages: each(&fields, 4, |own| message(own, (is_proto3, groups), &scope, 1))?,
+        messages: each(&fields, 4, |own| message(own, (is_proto3, reading), &scope, 1))?,
         enums: each(&fields, 5, enumeration)?,
         extends: extends(&fields, 7, is_proto3)?,
         services: each(&fields, 6, service)?,
@@ -99,7 +92,7 @@ fn name(fields: &Fields<'_>, number: i32) -> Result<String> {
 /// `scope` is the full name of the message's parent, with a dot before it.
 fn message(
     fields: &Fields<'_>,
-    (is_proto3, groups): (bool, Groups),
+    (is_proto3, reading): (bool, Reading),
     scope: &str,
     depth: usize,
 ) -> Result<Arc<Message>> {
@@ -123,14 +116,14 @@ fn message(
             Ok(ExtensionRanges { ranges: vec![range(own, 1)?], options })
         })?,
         extends: extends(fields, 6, is_proto3)?,
-        messages: each(fields, 3, |own| message(own, (is_proto3, groups), &scope, depth + 1))?,
+        messages: each(fields, 3, |own| message(own, (is_proto3, reading), &scope, depth + 1))?,
         enums: each(fields, 4, enumeration)?,
     };
     let is_lost = |field: &&Field| field.oneof.is_some_and(|index| index >= message.oneofs.len());
     if let Some(field) = message.fields.iter().find(is_lost) {
         return invalid(format!("the oneof of the field '{}' does not exist", field.name));
     }
-    if groups == Groups::Keep && !is_proto3 {
+    if reading == Reading::Exact && !is_proto3 {
         let is_group = each(fields, 2, |own| Ok(own.int(5) == Some(TYPE_GROUP)))?;
         restore_groups(&mut message, &scope, &is_group);
     }
@@ -173,11 +166,19 @@ fn field(fields: &Fields<'_>, is_proto3: bool) -> Result<Field> {
         None => Type::Named(name(fields, 6)?),
     };
     let mut options = option_bytes::read(Owner::Field, &fields.merged(8))?;
-    if let Some(mut default) = fields.text(7)?.filter(|_| !is_proto3) {
-        if matches!(kind, Type::Scalar(Scalar::Bytes)) {
-            default = Cursor::new(&format!("\"{default}\""), 0).string()?;
-        }
-        options.push(Setting::plain("default", Literal::Text(default)));
+    if let Some(default) = fields.text(7)?.filter(|_| !is_proto3) {
+        let default = match kind {
+            Type::Scalar(Scalar::Bytes) => {
+                Cursor::new(&format!("\"{default}\""), 0, Reading::Exact).string_value()?
+            }
+            _ => Literal::Text(default),
+        };
+        // Bytes are printed with escapes, which mean the same in both readings.
+        let default = match (&kind, default) {
+            (Type::Scalar(Scalar::Bytes), Literal::Text(text)) => Literal::Bytes(text.into_bytes()),
+            (_, default) => default,
+        };
+        options.push(Setting::plain("default", default));
     }
     options.extend(fields.text(10)?.map(|name| Setting::plain("json_name", Literal::Text(name))));
     let is_optional = fields.flag(17);

@@ -16,17 +16,18 @@ use super::tree::{
     Argument, Constant, Enum, Extend, ExtensionRanges, Field, File, Label, Literal, Message,
     Method, Oneof, Range, Reserved, Scalar, Service, Setting, Syntax, Type, option,
 };
-use super::{Result, invalid};
+use super::{Reading, Result, invalid};
 use crate::schema::Strictness;
 
-pub(super) fn file(text: &str, strictness: Strictness) -> Result<File> {
-    let outline = outline::read(text, strictness)?;
+pub(super) fn file(text: &str, strictness: Strictness, reading: Reading) -> Result<File> {
+    let outline = outline::read(text, strictness, reading)?;
     let mut parsed = protox_parse::parse("", &outline.skeleton).map_err(|error| {
         error_at(text, error.span().map_or(text.len(), |span| span.start), &error.to_string())
     })?;
     let mut locations = parsed.source_code_info.take().unwrap_or_default().location;
     locations.sort_by(|left, right| left.path.cmp(&right.path));
-    let mut builder = Builder { outline, locations, is_proto3: parsed.syntax() == "proto3" };
+    let mut builder =
+        Builder { outline, locations, reading, is_proto3: parsed.syntax() == "proto3" };
 
     let declared = if builder.is_proto3 { Syntax::Proto3 } else { Syntax::Proto2 };
     let mut file = File {
@@ -41,8 +42,8 @@ pub(super) fn file(text: &str, strictness: Strictness) -> Result<File> {
     }
     let mut take_path = |index: &i32| paths.get_mut(usize::try_from(*index).ok()?)?.take();
     file.public_imports = parsed.public_dependency.iter().filter_map(&mut take_path).collect();
-    // The canonical text has no weak imports.
-    for index in &parsed.weak_dependency {
+    // Otherwise a weak import becomes an ordinary one.
+    for index in parsed.weak_dependency.iter().filter(|_| reading == Reading::Former) {
         take_path(index);
     }
     file.imports = paths.into_iter().flatten().collect();
@@ -66,6 +67,7 @@ struct Builder {
     outline: Outline,
     /// Sorted by path.
     locations: Vec<Location>,
+    reading: Reading,
     is_proto3: bool,
 }
 
@@ -185,7 +187,12 @@ impl Builder {
             label: label.filter(|_| oneof.is_none() && !matches!(kind, Type::Map(..))),
             number: parsed.number(),
             oneof: oneof.and_then(|index| usize::try_from(index).ok()),
-            options: field_options(take(&mut self.statement(path)?.options), &name, &kind)?,
+            options: field_options(
+                take(&mut self.statement(path)?.options),
+                &name,
+                &kind,
+                self.reading,
+            )?,
             name,
             kind,
         })
@@ -285,16 +292,26 @@ impl Builder {
 }
 
 /// Puts `default` and `json_name` last, each in the form that its type asks for.
-fn field_options(mut options: Vec<Setting>, field: &str, kind: &Type) -> Result<Vec<Setting>> {
+fn field_options(
+    mut options: Vec<Setting>,
+    field: &str,
+    kind: &Type,
+    reading: Reading,
+) -> Result<Vec<Setting>> {
     for name in ["default", "json_name"] {
         let Some(value) = option(&options, name) else { continue };
-        let Some(text) = value.as_str().map(str::to_owned) else {
-            return invalid(format!("the {name} of the field '{field}' must be a single value"));
-        };
+        let text = value.as_str().unwrap_or_default().to_owned();
         let value = match (name, kind) {
+            _ if matches!(value, Literal::Bytes(_)) => value.clone(),
+            _ if value.as_str().is_none() => {
+                return invalid(format!(
+                    "the {name} of the field '{field}' must be a single value"
+                ));
+            }
             ("json_name", _) | (_, Type::Scalar(Scalar::String)) => Literal::Text(text),
             (_, Type::Scalar(Scalar::Bytes)) => {
                 let bytes: Option<Vec<u8>> = text.chars().map(|c| u8::try_from(c).ok()).collect();
+                let bytes = bytes.filter(|_| reading == Reading::Former);
                 Literal::Bytes(bytes.unwrap_or_else(|| text.into_bytes()))
             }
             _ if !text.is_empty() && text.bytes().all(is_word_byte) => Literal::Word(text),

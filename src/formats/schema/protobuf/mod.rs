@@ -45,7 +45,6 @@ use serde_json::Value;
 
 use super::record_names::Named;
 use super::{Incompatibility, Reference, SchemaError, Strictness};
-use from_descriptor::Groups;
 use names::{Names, Scope};
 use print::Extensions;
 use tree::{File, Message};
@@ -54,6 +53,16 @@ type Result<T> = std::result::Result<T, SchemaError>;
 
 fn invalid<T>(message: impl Into<String>) -> Result<T> {
     Err(SchemaError::invalid(message))
+}
+
+/// The way in which a text or a descriptor is read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reading {
+    /// As `protoc` does.
+    Exact,
+    /// As Confluent's registry does: an escaped byte is a character, weak imports are left out, and the groups of a
+    /// descriptor become plain messages.
+    Former,
 }
 
 #[derive(Debug)]
@@ -65,8 +74,9 @@ pub(super) struct ProtobufSchema {
     ordered: Vec<Arc<File>>,
     names: Names,
     canonical: String,
-    /// The bytes of the descriptor, if it was given as one.
-    descriptor: Option<Vec<u8>>,
+    is_descriptor: bool,
+    /// The given text, if [`Reading::Former`] may make another tree of it.
+    source: Option<String>,
 }
 
 impl ProtobufSchema {
@@ -75,7 +85,7 @@ impl ProtobufSchema {
         references: &[Reference<'_>],
         strictness: Strictness,
     ) -> Result<Self> {
-        let file = Arc::new(read(text, strictness)?);
+        let file = Arc::new(read(text, strictness, Reading::Exact)?);
         let (mut names, mut files, mut ordered) = (Names::new(), HashMap::new(), Vec::new());
         for Reference { name, text } in references {
             let in_reference = |error: SchemaError| SchemaError {
@@ -83,21 +93,20 @@ impl ProtobufSchema {
                 ..error
             };
             let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-            let file = Arc::new(read(text, Strictness::Lenient).map_err(in_reference)?);
+            let file =
+                Arc::new(read(text, Strictness::Lenient, Reading::Exact).map_err(in_reference)?);
             names.add(&file).map_err(in_reference)?;
             ordered.push(file.clone());
             files.insert((*name).to_owned(), file);
         }
         names.add(&file)?;
         let canonical = print::file(&file, Extensions::Keep);
-        let schema = Self {
-            file,
-            references: files,
-            ordered,
-            names,
-            canonical,
-            descriptor: descriptor(text),
-        };
+        let is_descriptor = descriptor(text).is_some();
+        let may_differ =
+            is_descriptor || !text.is_ascii() || text.contains('\\') || text.contains("weak");
+        let source = may_differ.then(|| text.to_owned());
+        let schema =
+            Self { file, references: files, ordered, names, canonical, is_descriptor, source };
         if strictness == Strictness::Strict {
             check::new_schema(&schema)?;
         }
@@ -113,15 +122,13 @@ impl ProtobufSchema {
     }
 
     pub(super) fn is_descriptor(&self) -> bool {
-        self.descriptor.is_some()
+        self.is_descriptor
     }
 
     pub(super) fn former_text(&self, is_normalized: bool) -> Option<String> {
-        let flat = self
-            .descriptor
-            .as_ref()
-            .map(|bytes| read_descriptor(bytes, Groups::Flatten, Strictness::Lenient));
-        let file = flat.transpose().ok()?.map_or_else(|| self.file.clone(), Arc::new);
+        let former =
+            self.source.as_ref().map(|text| read(text, Strictness::Lenient, Reading::Former));
+        let file = former.transpose().ok()?.map_or_else(|| self.file.clone(), Arc::new);
         if !is_normalized {
             return Some(print::former(&file)).filter(|former| *former != self.canonical);
         }
@@ -129,7 +136,7 @@ impl ProtobufSchema {
     }
 
     pub(super) fn normalized_descriptor(&self) -> Option<String> {
-        let file = read_descriptor(&to_descriptor::file(self), Groups::Keep, Strictness::Lenient);
+        let file = read_descriptor(&to_descriptor::file(self), Strictness::Lenient, Reading::Exact);
         Some(print::normalized(&self.normal_form(&Arc::new(file.ok()?))?))
     }
 
@@ -253,9 +260,9 @@ fn named(name: String, messages: &[Arc<Message>]) -> Named {
 }
 
 /// Reads a text or a descriptor.
-fn read(text: &str, strictness: Strictness) -> Result<File> {
-    let Some(bytes) = descriptor(text) else { return from_text::file(text, strictness) };
-    read_descriptor(&bytes, Groups::Keep, strictness).map_err(|error| SchemaError {
+fn read(text: &str, strictness: Strictness, reading: Reading) -> Result<File> {
+    let Some(bytes) = descriptor(text) else { return from_text::file(text, strictness, reading) };
+    read_descriptor(&bytes, strictness, reading).map_err(|error| SchemaError {
         message: format!("neither a .proto text nor a valid FileDescriptorProto: {error}"),
         ..error
     })
@@ -272,7 +279,7 @@ fn descriptor(text: &str) -> Option<Vec<u8>> {
     STANDARD_NO_PAD.decode(digits.trim_end_matches('=')).ok()
 }
 
-fn read_descriptor(bytes: &[u8], groups: Groups, strictness: Strictness) -> Result<File> {
-    let file = from_descriptor::file(bytes, groups)?;
-    from_text::file(&print::file(&file, Extensions::Keep), strictness)
+fn read_descriptor(bytes: &[u8], strictness: Strictness, reading: Reading) -> Result<File> {
+    let file = from_descriptor::file(bytes, reading)?;
+    from_text::file(&print::file(&file, Extensions::Keep), strictness, reading)
 }

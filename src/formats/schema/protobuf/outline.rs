@@ -3,9 +3,9 @@
 //! The library knows the grammar of declarations. It forgets how an option was spelled, which the canonical text must
 //! show, and it refuses options and comments that Confluent's registry has stored, such as a list as a value.
 
-use super::Result;
 use super::cursor::{Cursor, is_word_byte};
 use super::tree::Setting;
+use super::{Reading, Result};
 use crate::schema::Strictness;
 
 /// Messages in messages, as in `protoc`.
@@ -41,12 +41,12 @@ pub(super) struct Statement {
     is_oneof: bool,
 }
 
-pub(super) fn read(text: &str, strictness: Strictness) -> Result<Outline> {
+pub(super) fn read(text: &str, strictness: Strictness, reading: Reading) -> Result<Outline> {
     let elements_max =
         if strictness == Strictness::Strict { ELEMENTS_MAX } else { 2 * ELEMENTS_MAX };
     let mut reader = Reader {
         text,
-        cursor: Cursor::new(text, elements_max),
+        cursor: Cursor::new(text, elements_max, reading),
         outline: Outline::default(),
         blocks: Vec::new(),
     };

@@ -1,7 +1,7 @@
 //! From a tree to the text that Confluent's registry stores. Every blank counts, since ids are found by its hash.
 //!
-//! It differs where `protoc` refuses Confluent's text: a default of bytes has quotes, NUL is escaped, and a normalised
-//! enum of proto3 begins with 0.
+//! It differs where `protoc` refuses Confluent's text: a default of bytes has quotes, NUL is escaped, a very large
+//! number has a point, and a normalised enum of proto3 begins with 0.
 
 use std::sync::Arc;
 
@@ -288,6 +288,9 @@ impl Printer {
 
     fn literal(&mut self, value: &Literal) {
         match value {
+            Literal::Word(word) if self.spelling != Spelling::Former && is_beyond_64_bits(word) => {
+                self.put(&format!("{word}.0"));
+            }
             Literal::Word(word) => self.put(word),
             Literal::Text(text) if self.spelling == Spelling::Former => self.put(&quoted(text)),
             Literal::Text(text) => self.put(&quoted(text).replace('\0', "\\000")),
@@ -316,6 +319,15 @@ fn range(Range { first, last }: Range) -> String {
         Some(last) if last == NUMBER_MAX || last >= i32::MAX - 1 => format!("{first} to max"),
         Some(last) => format!("{first} to {last}"),
     }
+}
+
+/// Whether a word is a whole number that `protoc` takes only as a floating-point number.
+fn is_beyond_64_bits(word: &str) -> bool {
+    let is_octal = word.trim_start_matches('-').starts_with('0');
+    !is_octal
+        && word.parse::<i128>().is_ok()
+        && word.parse::<u64>().is_err()
+        && word.parse::<i64>().is_err()
 }
 
 fn quoted(text: &str) -> String {

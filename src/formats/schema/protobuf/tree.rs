@@ -314,7 +314,7 @@ pub(super) enum Literal {
     /// A number, a constant, `true` or `false`, in its own spelling.
     Word(String),
     Text(String),
-    /// The default of a field of the type `bytes`.
+    /// The default of a field of the type `bytes`, or a string that is not UTF-8.
     Bytes(Vec<u8>),
     Map(Vec<(String, Self)>),
     List(Vec<Self>),

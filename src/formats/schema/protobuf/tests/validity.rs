@@ -26,6 +26,30 @@ fn a_valid_text_stays_valid_and_its_former_spelling_is_known() {
 }
 
 #[test]
+fn escapes_large_numbers_and_weak_imports_keep_their_meaning() {
+    let schema = parse(
+        r#"import weak "google/protobuf/any.proto"; message M { optional string s = 1 [default = "\303\251"];
+        optional bytes b = 2 [default = "é", (x) = "\377"]; optional double d = 3 [default = 1e20]; }"#,
+    );
+    let (normal, former) = (schema.normalized(), schema.former_text(true).unwrap());
+    for (now, before) in [
+        ("import \"google/protobuf/any.proto\";\n\nmessage", "\nmessage"),
+        (r#"s = 1 [default = "é"]"#, r#"s = 1 [default = "Ã©"]"#),
+        (r#"default = "\303\251""#, r#"default = "\351""#),
+        (r#"(x) = "\377""#, r#"(x) = "ÿ""#),
+        ("100000000000000000000.0]", "100000000000000000000]"),
+    ] {
+        assert!(normal.contains(now) && !former.contains(now), "{now} in {normal}");
+        assert!(former.contains(before), "{before} in {former}");
+    }
+    assert_eq!(parse(&normal).normalized(), normal);
+    assert_eq!(
+        parse(&schema.formatted("serialized")).normalized_descriptor(),
+        schema.normalized_descriptor()
+    );
+}
+
+#[test]
 fn options_that_protoc_refuses_are_refused() {
     for (text, reason) in [
         ("option java_package = 5;", "'java_package' must be a string"),
