@@ -124,7 +124,8 @@ def test_a_new_signing_key_works_at_once_and_an_absent_provider_refuses_nobody(t
             "sasl.oauthbearer.jwks.endpoint.url": url,
             "sasl.oauthbearer.allowed.urls": url,
         }
-        accepted = struct.pack(">hhi", 0, -1, 0)
+        # No error, no message, and no challenge.
+        accepted = struct.pack(">hhi", 0, 0, 0)
         with node(tmp_path, "SASL_PLAINTEXT", settings) as (_, port):
             assert log_in(port, key, "old") == accepted
             published["kid"] = "new"

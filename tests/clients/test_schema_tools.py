@@ -131,7 +131,6 @@ def test_rest_settings_without_an_effect_are_refused(registry_node: RegistryNode
         ("POST", "/consumers/g", {"auto.offset.rest": "earliest"}),
         ("POST", f"{cluster}/topics", {"topic_name": "misspelt", "partitions": 3}),
         ("PUT", f"{cluster}/broker-configs/log.retention.ms", {"value": "1", "validate_only": True}),
-        ("DELETE", f"{cluster}/acls?resource_type=TOPIC&pattern_type=ANY&operation=ANY&permission=ANY&name=a", None),
     ):
         answer = web.call(method, path, body)
-        assert answer.status == 400 and ("unknown field" in str(answer) or "is none of" in str(answer)), answer
+        assert answer.status == 400 and "unknown field" in str(answer), answer

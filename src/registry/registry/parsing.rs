@@ -253,13 +253,12 @@ impl Draft {
             alike().find(|version| prints(scope, version).is_some_and(|it| it.normalized == text))
         };
         let found = with_text(self.schema.normalized());
+        let found = found.or_else(|| with_text(self.schema.former_text(true)?));
         if found.is_some() || !self.schema.is_descriptor() {
             return found;
         }
-        self.schema.former_text(true).and_then(with_text).or_else(|| {
-            let print = hash(&self.schema.normalized_descriptor()?);
-            alike().find(|version| descriptor_print(scope, version) == Some(print))
-        })
+        let print = hash(&self.schema.normalized_descriptor()?);
+        alike().find(|version| descriptor_print(scope, version) == Some(print))
     }
 
     /// Whether type, rules and metadata agree. One side may lack the property with the number of the version.

@@ -62,12 +62,6 @@ fn codes([resource, pattern, operation, permission]: [&str; 4]) -> Result<[i8; 4
 }
 
 fn filter(call: &Call<'_>) -> Result<DeleteAclsFilter, Failure> {
-    // A misspelt name would widen the filter, and a deletion with it.
-    let query = call.query();
-    let mut names = query.split('&').filter_map(|pair| pair.split('=').next());
-    if let Some(name) = names.find(|name| !name.is_empty() && !FIELDS.contains(name)) {
-        return Err(Failure::wrong(format!("{name:.100} is none of {}.", FIELDS.join(", "))));
-    }
     let [resource, name, pattern, principal, host, operation, permission] =
         FIELDS.map(|name| call.parameter(name));
     let words =

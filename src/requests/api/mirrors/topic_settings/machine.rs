@@ -10,6 +10,7 @@ use crate::client::mirrors::link::{Filter, Link};
 use crate::config::describe::{ConfigSource, describe_topic};
 use crate::config::{Config, validate_topic_values};
 use crate::metadata::configs::ConfigMap;
+use crate::types::list_items;
 
 /// The settings that decide which records stay.
 pub(super) const RETAINING: [&str; 6] = [
@@ -78,8 +79,8 @@ pub(in crate::api::mirrors) enum Extent {
 /// The value of one of [`RETAINING`] that keeps all that either of the two keeps.
 pub(super) fn widest(key: &str, one: &str, other: &str) -> String {
     if key == "cleanup.policy" {
-        let is_shared = |word: &&str| other.split(',').any(|it| it.trim() == *word);
-        return one.split(',').map(str::trim).filter(is_shared).collect::<Vec<_>>().join(",");
+        let is_shared = |word: &&str| list_items(other).any(|it| it == *word);
+        return list_items(one).filter(is_shared).collect::<Vec<_>>().join(",");
     }
     // A negative number means no limit.
     let limit = |text: &str| text.trim().parse::<u64>().unwrap_or(u64::MAX);

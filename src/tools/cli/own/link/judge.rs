@@ -219,7 +219,11 @@ fn settings(notes: &mut Notes, name: &str, theirs: &Topic, ours: &Topic) {
     }
     for (level, key) in [(Obstacle, "cleanup.policy"), (Difference, "message.timestamp.type")] {
         let words = |topic: &Topic| -> Names {
-            let words = topic.settings.get(key).into_iter().flat_map(|value| value.split(','));
+            let words = topic
+                .settings
+                .get(key)
+                .into_iter()
+                .flat_map(|value| crate::types::list_items(value));
             words.map(|word| word.trim().to_owned()).collect()
         };
         let (here, there) = (words(ours), words(theirs));

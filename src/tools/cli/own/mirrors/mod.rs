@@ -160,7 +160,8 @@ pub(super) fn properties(parsed: &Parsed, option: &str) -> Result<Properties, Fa
 fn changes(parsed: &Parsed) -> Result<BTreeMap<String, Option<String>>, Failure> {
     let set = properties(parsed, "mirror-config")?.into_iter();
     let mut changes: BTreeMap<_, _> = set.map(|(key, value)| (key, Some(value))).collect();
-    for key in parsed.values("delete-config").iter().flat_map(|keys| keys.split(',')) {
+    for key in parsed.values("delete-config").iter().flat_map(|keys| crate::types::list_items(keys))
+    {
         if changes.insert(key.trim().to_owned(), None).flatten().is_some() {
             return Err(Failure::misread(format!("{key} is both set and deleted")));
         }
