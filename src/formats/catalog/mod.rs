@@ -261,7 +261,7 @@ impl<S: Source> Catalog<S> {
         self.source.call("GET", &path, None).await
     }
 
-    /// Parses a schema that is described as in the registry's interface, and belongs to `subject` unless it names its own.
+    /// Parses a schema that is described as in the registry's interface. It belongs to `subject`, or names its own.
     async fn parse(&self, described: &Value, subject: &str) -> Result<Arc<Schema>, Refusal> {
         let name = described["schemaType"].as_str().unwrap_or(Format::Avro.name());
         let unknown = || Refusal::invalid(format!("{name} is not a type of schema"));

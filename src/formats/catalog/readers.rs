@@ -88,7 +88,7 @@ impl Readers {
         self.0.values_mut().for_each(|known| known.retain(|_, reader| reader.is_ok()));
     }
 
-    /// Decodes a key or a value of a topic. `header` is the value of the record's last header with the id of its schema.
+    /// Decodes a key or a value. `header` is the value of the record's last header with the id of its schema.
     pub fn decode(
         &self,
         of: (&str, Part),

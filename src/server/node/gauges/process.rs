@@ -65,7 +65,7 @@ fn process() -> Vec<Family> {
     families
 }
 
-/// The start of the system in seconds since 1970, by the text of `/proc/stat`. systemd's `ProcSubset=pid` hides that file.
+/// The start of the system in seconds since 1970, by the text of `/proc/stat`, which `ProcSubset=pid` hides.
 fn boot_seconds(stat: &str) -> f64 {
     let stated = stat.lines().find_map(|line| line.strip_prefix("btime ")?.parse().ok());
     stated.unwrap_or_else(|| {
