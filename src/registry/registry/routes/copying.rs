@@ -7,10 +7,9 @@ use serde_json::{Value, json};
 
 use super::registering::IMPORTED_ID_MAX;
 use super::{Call, Need};
-use crate::catalog::escaped;
 use crate::registry::content::Version;
 use crate::registry::fault::Fault;
-use crate::registry::records::{self, Key, version_value};
+use crate::registry::records::{self, Key, value_of, version_value};
 use crate::registry::request::Request;
 use crate::registry::state::State;
 use crate::registry::{json, names};
@@ -55,8 +54,8 @@ fn copy_alias(state: &State, name: &str, subject: &str) -> Result<Option<Request
             "Conflict: it is an alias of '{subject}' at the source, and has versions here"
         ));
     }
-    let body = json!({"alias": format!(":{context}:{bare}")}).to_string().into_bytes();
-    Ok(Some(Request::new("PUT", &format!("/config/{}", escaped(name)), body)))
+    let body = json!({"subject": name, "alias": format!(":{context}:{bare}")});
+    Ok(Some(Request::new("PUT", "/copies", body.to_string().into_bytes())))
 }
 
 impl State {
@@ -93,13 +92,31 @@ impl State {
     }
 }
 
-/// Stores the version in the body, which is the value of a SCHEMA record. It needs the permissions of an import.
+fn store_alias(call: &mut Call<'_>, name: String, alias: &str) -> Result<Value, Fault> {
+    let subject = names::within(names::context_of(&name), alias);
+    call.need(Need::Configure, &name)?;
+    call.need(Need::Read, &subject)?;
+    if copy_alias(call.state, &name, &subject).map_err(|why| Fault::new(409, why))?.is_some() {
+        let own = call.state.own_settings(&name);
+        let mut fields = own.map(|own| own.fields().clone()).unwrap_or_default();
+        fields.insert("alias".to_owned(), alias.into());
+        let value = value_of(&name, fields);
+        call.write(&Key::Config(name), Some(value));
+    }
+    Ok(json!({"alias": alias}))
+}
+
+/// Stores the version in the body, which is the value of a SCHEMA record, or an alias. It needs the permissions of an
+/// import.
 pub(super) fn store(call: &mut Call<'_>) -> Result<Value, Fault> {
     call.need(Need::Configure, "")?;
     let (state, body) = (call.state, call.body()?);
     let subject = names::within(names::DEFAULT, &json::text(&body, "subject")?.unwrap_or_default());
     call.need(Need::Write, &subject)?;
     names::check(&subject, true)?;
+    if let Some(alias) = json::text(&body, "alias")? {
+        return store_alias(call, subject, &alias);
+    }
     let (subject, number): (Arc<str>, _) = (subject.into(), records::required(&body, "version")?);
     let version = records::read_version((&subject, number), &body, 0)?;
     if number < 1 || !(0..=IMPORTED_ID_MAX).contains(&version.id) {

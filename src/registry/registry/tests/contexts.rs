@@ -53,11 +53,13 @@ fn an_alias_into_another_context_is_copied() {
     source.register("stock-value", &record("Stock", &[]));
     source.register(":.x:pay", &record("Pay", &[]));
     source.with("PUT /config/t-value", &json!({"alias": ":.x:pay"}));
+    here.with("PUT /mode", &json!({"mode": "READONLY"}));
     for (_, step) in source.state.copies_for(&State::default()) {
         here.send(&step.unwrap().unwrap());
     }
     assert_eq!(here.ask("GET /schemas/ids/1?subject=t-value")["subject"], ":.x:pay");
     assert!(source.state.copies_for(&here.state).all(|(_, step)| matches!(step, Ok(None))));
+    here.ask("DELETE /mode");
     here.with("PUT /config/t-value", &json!({"alias": "stock-value"}));
     assert!(source.state.copies_for(&here.state).last().unwrap().1.is_err());
 }
