@@ -86,8 +86,11 @@ impl World {
 }
 
 /// The records before `end` that a consumer of committed records would get from this log.
-fn committed_records(view: &PartitionView, end: Offset) -> Option<Vec<(Offset, String)>> {
-    let (mut found, mut from) = (Vec::new(), 0);
+pub(super) fn committed_records(
+    view: &PartitionView,
+    end: Offset,
+) -> Option<Vec<(Offset, String)>> {
+    let (mut found, mut from) = (Vec::new(), view.log_start_offset());
     while from < end {
         let data = view.read(from, READ_BYTES, true, end).ok()?;
         let aborted = data.aborted_transactions(from).ok()?;

@@ -63,6 +63,20 @@ pub(super) enum Event {
     NamedLoss,
     NamedAbort,
     EqualLogs,
+    OtherDefaults,
+    OwnRetention,
+    PauseBeyondRetention,
+    WayBackWithHistory,
+    ChangedSetting,
+    MissedMarker,
+    SourceRestore,
+    ReusedEpoch,
+    UncleanElection,
+    FollowedLoss,
+    FailedMirror,
+    FailoverAfterLoss,
+    Recovery,
+    SetAside,
 }
 
 const TEXTS: [(Event, &str); 43] = [
@@ -112,7 +126,7 @@ const TEXTS: [(Event, &str); 43] = [
 ];
 
 /// The lines of runs with two clusters.
-const MIRROR_TEXTS: [(Event, &str); 14] = [
+const MIRROR_TEXTS: [(Event, &str); 28] = [
     (Event::PowerFailure, "power failures"),
     (Event::MirrorStart, "mirrors started"),
     (Event::WayBack, "of them on the way back"),
@@ -127,6 +141,20 @@ const MIRROR_TEXTS: [(Event, &str); 14] = [
     (Event::NamedLoss, "acknowledged records behind a stop"),
     (Event::NamedAbort, "transactions aborted by a stop"),
     (Event::EqualLogs, "partitions with equal bytes in both clusters at the end"),
+    (Event::OtherDefaults, "pairs of clusters with different default retentions"),
+    (Event::OwnRetention, "of them with a mirror that excludes retention.*"),
+    (Event::PauseBeyondRetention, "mirrors that stood still beyond the source's retention"),
+    (Event::WayBackWithHistory, "ways back to a cluster with more history"),
+    (Event::ChangedSetting, "settings of topics and links changed"),
+    (Event::MissedMarker, "abort markers and tombstones compacted away behind a mirror"),
+    (Event::SourceRestore, "sources started from old copies of their disks"),
+    (Event::ReusedEpoch, "partitions that grew to the mirror's end in the same leader epoch"),
+    (Event::UncleanElection, "unclean elections at the source"),
+    (Event::FollowedLoss, "losses that a link followed by its setting"),
+    (Event::FailedMirror, "losses at which the mirror failed"),
+    (Event::FailoverAfterLoss, "of them followed by a failover"),
+    (Event::Recovery, "recoveries with truncation"),
+    (Event::SetAside, "records found only where a mirror set them aside"),
 ];
 
 /// The counts of one run, or of many. Displayed with one line for each kind of event.

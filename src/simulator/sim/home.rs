@@ -69,6 +69,8 @@ pub(super) struct Site {
     pub(super) features: Features,
     /// The node with the only replica of [`PLUMS`]. It never gets a new disk.
     pub(super) sole_keeper: Option<NodeId>,
+    /// The settings of its nodes for retention.
+    pub(super) defaults: Vec<(&'static str, &'static str)>,
 }
 
 impl fmt::Display for Site {
@@ -103,6 +105,7 @@ impl Site {
             is_durable,
             features,
             sole_keeper: features.directories.then(|| 1 + random.below(NODES as usize) as NodeId),
+            defaults: vec![("log.retention.ms", "-1")],
         }
     }
 
@@ -397,7 +400,7 @@ fn config(id: NodeId, site: &Site) -> Config {
     ];
     let settings =
         settings.into_iter().chain(with_racks.into_iter().filter(|_| site.features.racks));
-    let settings = settings.chain(SETTINGS.iter().copied());
+    let settings = settings.chain(SETTINGS.iter().chain(&site.defaults).copied());
     let settings =
         settings.chain(tiering::SETTINGS.iter().copied().filter(|_| site.features.tiering));
     Config::from_map(settings).expect("the settings of a simulated node are sound")
@@ -418,7 +421,6 @@ const SETTINGS: &[(&str, &str)] = &[
     ("share.coordinator.state.topic.prune.interval.ms", "10000"),
     ("group.share.min.record.lock.duration.ms", "1000"),
     ("group.initial.rebalance.delay.ms", "0"),
-    ("log.retention.ms", "-1"),
     // The clocks of nodes and clients may be hours apart.
     ("log.message.timestamp.after.max.ms", "9223372036854775807"),
     ("log.segment.bytes", "1048576"),

@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::clients::LEDGER;
 use super::counts::Event;
 use super::diary::Diary;
 use super::home::Home;
@@ -84,7 +83,8 @@ impl Replicas {
             let life = (home.id, node.incarnation_id());
             for replica in node.replicas().all() {
                 let Some(view) = replica.open_view() else { continue };
-                self.compare(life, replica.id, &view, view.high_watermark());
+                let is_compacted = replica.settings().log.compact;
+                self.compare(life, replica.id, &view, view.high_watermark(), is_compacted);
                 let place = replica.log_dir();
                 if self.places.insert((life.1, replica.id), place).is_some_and(|old| old != place) {
                     self.diary.count(Event::Move, 1);
@@ -95,7 +95,7 @@ impl Replicas {
             }
             if let Some(view) = node.quorum().view() {
                 let id = TopicIdPartition { topic_id: Uuid::ONE, partition: 0 };
-                self.compare(life, id, &view, node.quorum().high_watermark());
+                self.compare(life, id, &view, node.quorum().high_watermark(), false);
             }
         }
         let images = homes.iter().filter_map(|home| home.node.as_ref()).map(|node| node.image());
@@ -111,6 +111,7 @@ impl Replicas {
         id: TopicIdPartition,
         view: &PartitionView,
         high_watermark: Offset,
+        is_compacted: bool,
     ) {
         if self.ignored == Some(id.topic_id) {
             return;
@@ -118,7 +119,7 @@ impl Replicas {
         let name = view.topic_partition();
         // Compaction writes a batch anew when it removes some of its records.
         let is_compacted =
-            name.topic == LEDGER || name.topic.starts_with("__") && name.topic != METADATA_TOPIC;
+            is_compacted || name.topic.starts_with("__") && name.topic != METADATA_TOPIC;
         let from = self.compared.entry((life, id)).or_default();
         *from = view.local_start_offset().max(*from);
         let committed = self.committed.entry(id).or_default();

@@ -206,7 +206,7 @@ fn mirrors_survive_their_faults() {
     for seed in (first..).take(number("SEEDS").unwrap_or(2) as usize) {
         let counts = run_mirrors(Plan { seed, steps: 24, is_loud: false, planted: None });
         let counts = counts.unwrap_or_else(|finding| panic!("{}", text(&finding)));
-        for event in [Event::WayBack, Event::MirroredWrite, Event::RefusedWrite, Event::EqualLogs] {
+        for event in [Event::WayBack, Event::MirroredWrite, Event::RefusedWrite] {
             assert!(counts.of(event) > 0, "no {event:?} with seed {seed}:\n{counts}");
         }
     }

@@ -115,7 +115,18 @@ impl World {
         place: &TopicPartition,
         known_end: Offset,
     ) -> Option<BTreeMap<Offset, String>> {
-        let (mut position, mut found, mut failures) = (0, BTreeMap::new(), 0);
+        self.read_from(client, place, 0, known_end).await
+    }
+
+    /// The same from `position` on.
+    pub(super) async fn read_from(
+        &self,
+        client: &mut Client,
+        place: &TopicPartition,
+        mut position: Offset,
+        known_end: Offset,
+    ) -> Option<BTreeMap<Offset, String>> {
+        let (mut found, mut failures) = (BTreeMap::new(), 0);
         let mut is_at_end = false;
         while failures < ATTEMPTS {
             position = self.shared.known.borrow().next_readable(place, position);

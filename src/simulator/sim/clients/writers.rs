@@ -9,32 +9,34 @@ use tokio::time::Instant;
 use super::transactions::{self, Producer};
 use super::{Client, Shared, records};
 use crate::client::ClientError;
-use crate::client::requests::{PRODUCE, produce};
+use crate::client::requests::{PRODUCE, produce, produced};
 use crate::error::ErrorCode;
 use crate::random::Random;
-use crate::sim::regions::book::{Batch, Book, Fate};
+use crate::sim::regions::book::{Batch, Book, Fate, Place};
 use crate::sim::regions::{PARTITIONS, TOPIC};
 use crate::types::{Offset, PartitionId, TopicPartition};
 
 /// The names of the producers. The first has idempotence, the others have transactions.
 pub(in crate::sim) const NAMES: [&str; 3] = ["writer", "teller-1", "teller-2"];
 /// The id of the idempotent producer in every cluster, so that it always collides. No run uses up a block of ids.
+/// A producer that follows another one in the same cluster has the next lower id.
 const PRODUCER_ID: i64 = 999;
 /// The pauses between two batches, between two transactions and within one, in milliseconds.
 const PAUSE_MS: usize = 900;
 const CLOSED_MS: usize = 2_500;
 const OPEN_MS: usize = 900;
 
-/// Starts all producers. They write until the clients of `shared` are over.
+/// Starts all producers, after `earlier` others in this cluster. They write until the clients of `shared` are over.
 pub(in crate::sim) fn start(
     random: &mut Random,
     shared: &Shared,
     book: &Rc<RefCell<Book>>,
+    earlier: i64,
 ) -> Vec<JoinHandle<()>> {
     shared.is_over.set(false);
     let [first, second, third] = NAMES.map(|name| Client::new(name, random.next_u64(), shared));
     vec![
-        actix_rt::spawn(write(first, book.clone())),
+        actix_rt::spawn(write(first, PRODUCER_ID - earlier, book.clone())),
         actix_rt::spawn(transact(second, book.clone())),
         actix_rt::spawn(transact(third, book.clone())),
     ]
@@ -50,16 +52,32 @@ pub(in crate::sim) async fn intrude(client: &mut Client, value: String) -> Optio
     ErrorCode::from_code(answer.responses[0].partition_responses[0].error_code)
 }
 
+/// Sends a batch without idempotence, once. Returns its offset if it is acknowledged.
+pub(in crate::sim) async fn append(
+    client: &mut Client,
+    book: &RefCell<Book>,
+    partition: PartitionId,
+    batch: Batch,
+) -> Option<Offset> {
+    let place = TopicPartition::new(TOPIC, partition);
+    let request = produce(TOPIC, partition, batch.bytes(-1, -1, false));
+    client.cluster.forget_leader(&place);
+    let answer = client.ask_leader(&place, &request, PRODUCE).await.ok()?;
+    let told = Some(produced(&answer)).filter(|told| told.error_code == 0)?;
+    book.borrow_mut().enter((partition, told.base_offset), batch, Fate::Visible, Instant::now());
+    Some(told.base_offset)
+}
+
 fn any_place(client: &mut Client) -> TopicPartition {
     TopicPartition::new(TOPIC, client.random.below(PARTITIONS as usize) as PartitionId)
 }
 
 /// Produces with idempotence, from epoch 0 and sequence 0 on.
-async fn write(mut client: Client, book: Rc<RefCell<Book>>) {
+async fn write(mut client: Client, id: i64, book: Rc<RefCell<Book>>) {
     let (mut epoch, mut sequences) = (0, [0; PARTITIONS as usize]);
     while !client.is_over() {
         let place = any_place(&mut client);
-        let batch = book.borrow_mut().draft(PRODUCER_ID, 1 + client.random.below(3));
+        let batch = book.borrow_mut().draft(id, 1 + client.random.below(3));
         let sequence = &mut sequences[place.partition as usize];
         let Some(offset) = send(&mut client, &place, &batch, (epoch, *sequence)).await else {
             return;
@@ -82,9 +100,7 @@ async fn send(
     batch: &Batch,
     (epoch, sequence): (i16, i32),
 ) -> Option<Offset> {
-    let producer = (batch.producer_id, epoch, sequence);
-    let bytes = records::write(&[], &batch.values, producer, false, client.clock.now());
-    let request = produce(TOPIC, place.partition, bytes);
+    let request = produce(TOPIC, place.partition, batch.bytes(epoch, sequence, false));
     loop {
         if let Ok(answer) = client.ask_leader(place, &request, PRODUCE).await {
             let told = &answer.responses[0].partition_responses[0];
@@ -131,22 +147,72 @@ async fn transaction(
     let (mut places, mut sequence) = (Vec::new(), 0);
     for _ in 0..=client.random.below(2) {
         let batch = book.borrow_mut().draft(id, 1 + client.random.below(3));
-        let now = client.clock.now();
-        let bytes = records::write(&[], &batch.values, (id, epoch, sequence), true, now);
-        let offset = transactions::write(client, TOPIC, bytes).await?;
-        sequence += batch.values.len() as i32;
-        book.borrow_mut().enter((0, offset), batch, Fate::Hidden, Instant::now());
-        places.push((0, offset));
+        let count = batch.values.len() as i32;
+        places.push(add(client, book, batch, (epoch, sequence)).await?);
+        sequence += count;
         client.pause(OPEN_MS).await;
     }
     let commits = client.random.below(3) > 0;
+    end(client, book, (id, epoch), &places, commits).await
+}
+
+/// Writes a batch in a transaction.
+async fn add(
+    client: &mut Client,
+    book: &RefCell<Book>,
+    batch: Batch,
+    (epoch, sequence): (i16, i32),
+) -> Result<Place, ClientError> {
+    let offset = transactions::write(client, TOPIC, batch.bytes(epoch, sequence, true)).await?;
+    book.borrow_mut().enter((0, offset), batch, Fate::Hidden, Instant::now());
+    Ok((0, offset))
+}
+
+/// Ends the transaction of the batches at `places`. Returns the id and the epoch of the next one.
+async fn end(
+    client: &mut Client,
+    book: &RefCell<Book>,
+    producer: Producer,
+    places: &[Place],
+    commits: bool,
+) -> Result<Producer, ClientError> {
     if commits {
-        book.borrow_mut().decide(&places, Fate::Unknown);
+        book.borrow_mut().decide(places, Fate::Unknown);
     }
-    let request = transactions::ending(client, (id, epoch), commits);
+    let request = transactions::ending(client, producer, commits);
     let next = transactions::end(client, &request).await?;
     if commits {
-        book.borrow_mut().decide(&places, Fate::Visible);
+        book.borrow_mut().decide(places, Fate::Visible);
     }
     Ok(next)
+}
+
+/// A producer that takes each step of its transactions on request.
+pub(in crate::sim) struct Teller {
+    client: Client,
+    book: Rc<RefCell<Book>>,
+    /// The producer and the batch of the open transaction.
+    open: Option<(Producer, Place)>,
+}
+
+impl Teller {
+    pub(in crate::sim) fn new(seed: u64, shared: &Shared, book: &Rc<RefCell<Book>>) -> Self {
+        Self { client: Client::new(NAMES[1], seed, shared), book: book.clone(), open: None }
+    }
+
+    /// Begins a transaction with one record, whose key no other has. This aborts one that is still open.
+    pub(in crate::sim) async fn write(&mut self) -> Result<(), ClientError> {
+        let (id, epoch) = transactions::begin(&mut self.client).await?;
+        let batch = self.book.borrow_mut().draft_with_own_key(id);
+        let place = add(&mut self.client, &self.book, batch, (epoch, 0)).await?;
+        self.open = Some(((id, epoch), place));
+        Ok(())
+    }
+
+    /// Ends the transaction. If that fails, the next one or the timeout does.
+    pub(in crate::sim) async fn end(&mut self, commits: bool) {
+        if let Some((producer, place)) = self.open.take() {
+            let _ = end(&mut self.client, &self.book, producer, &[place], commits).await;
+        }
+    }
 }

@@ -1,24 +1,27 @@
 //! The looks into both clusters: the mirror's state in the metadata, and the logs of all replicas.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
-use super::steps::{LINK, operator};
+use super::orders::LINK;
 use super::{PARTITIONS, Regions, TOPIC};
+use crate::client::mirrors::link::FOLLOW_LOSSES;
 use crate::client::mirrors::state::{Phase, Stop, Stored};
 use crate::log::view::PartitionView;
 use crate::metadata::{Image, mirrors};
 use crate::sim::counts::Event;
 use crate::sim::home::NODES;
+use crate::sim::replicas::Committed;
 use crate::sim::world::World;
 use crate::types::{NodeId, Offset, PartitionId, TopicId, TopicIdPartition, TopicPartition};
-use crate::wire::records::split;
+use crate::wire::records::{BatchHeader, split};
 
 /// The most bytes that are read at once.
 const READ_BYTES: usize = 1 << 20;
 
 /// The open logs of a partition, each with its node.
-fn views(world: &World, partition: PartitionId) -> Vec<(NodeId, Arc<PartitionView>)> {
+pub(super) fn views(world: &World, partition: PartitionId) -> Vec<(NodeId, Arc<PartitionView>)> {
     let (place, mut found) = (TopicPartition::new(TOPIC, partition), Vec::new());
     for home in &world.homes {
         let Some(node) = &home.node else { continue };
@@ -40,9 +43,30 @@ pub(super) fn are_level(worlds: &[&World]) -> bool {
     worlds.iter().all(|world| world.is_whole()) && (0..PARTITIONS).all(is_level)
 }
 
-/// The batches of a log below `end`, or those before the first that cannot be read.
-fn bytes_of(view: &PartitionView, end: Offset) -> Vec<u8> {
-    let (mut all, mut from) = (Vec::new(), 0);
+/// The highest offset that a replica knows as committed, by partition.
+pub(super) fn ends(world: &World) -> Vec<Offset> {
+    let end = |at| views(world, at).iter().map(|(_, view)| view.high_watermark()).max();
+    (0..PARTITIONS).map(|partition| end(partition).unwrap_or(0)).collect()
+}
+
+/// Whether a cluster has deleted the first records of a partition.
+pub(super) fn has_deleted(world: &World) -> bool {
+    let mut all = (0..PARTITIONS).flat_map(|partition| views(world, partition));
+    all.any(|(_, view)| view.log_start_offset() > 0)
+}
+
+/// The last committed batch of a partition.
+pub(super) fn last_batch(world: &World, partition: PartitionId) -> Option<BatchHeader> {
+    let (_, view) = views(world, partition).into_iter().max_by_key(|it| it.1.high_watermark())?;
+    let end = view.high_watermark();
+    let bytes = bytes_of(&view, end - 1..end);
+    split(&bytes).map_while(Result::ok).last().map(|batch| *batch.header())
+}
+
+/// The batches of a log that have these offsets, or those before the first that cannot be read.
+pub(super) fn bytes_of(view: &PartitionView, offsets: Range<Offset>) -> Vec<u8> {
+    let (mut from, end) = (offsets.start.max(view.log_start_offset()), offsets.end);
+    let mut all = Vec::new();
     while from < end {
         let read = view.read(from, READ_BYTES, true, view.high_watermark());
         let Some(bytes) = read.ok().and_then(|data| data.to_vec().ok()) else { break };
@@ -87,7 +111,7 @@ impl Regions {
             *newest = images.max_by_key(|image| image.provenance.offset);
         }
         for (partition, stored) in self.stored().into_iter().enumerate() {
-            if let Some(why) = stored.failure {
+            if let Some(why) = stored.failure.filter(|_| !self.may_fail) {
                 self.destination.diary.find(format!("{TOPIC}-{partition} has failed: {why}"));
             }
         }
@@ -99,11 +123,19 @@ impl Regions {
 
     /// Compares the batches below `end` that both clusters were seen to commit.
     fn check_prefix(&self, partition: PartitionId, end: Offset) {
+        // The old records may be gone before anybody has looked.
+        let start = self.history_ends[partition as usize].min(end);
         let [theirs, ours] = [&self.source, &self.destination].map(|world| {
             let id = self.topic_id(world).map(|topic_id| TopicIdPartition { topic_id, partition });
-            id.map(|id| world.replicas.committed(&id, 0..end)).unwrap_or_default()
+            id.map(|id| world.replicas.committed(&id, start..end)).unwrap_or_default()
         });
-        if let Some((theirs, ours)) = theirs.iter().zip(&ours).find(|(one, other)| one != other) {
+        // Each cluster compacts at its own times.
+        let shared = |all: &[(Offset, Committed)], others: &[(Offset, Committed)]| -> Vec<_> {
+            let has = |offset| others.binary_search_by_key(&offset, |other| other.0).is_ok();
+            all.iter().copied().filter(|one| !self.story.is_compacted || has(one.0)).collect()
+        };
+        let mut pairs = shared(&theirs, &ours).into_iter().zip(shared(&ours, &theirs));
+        if let Some((theirs, ours)) = pairs.find(|(one, other)| one != other) {
             self.destination.diary.find(format!(
                 "{TOPIC}-{partition} has the batch {ours:?}, and the other cluster has {theirs:?}"
             ));
@@ -130,6 +162,12 @@ impl Regions {
         both.and_then(|(image, id)| mirrors::mirror_of(image, id)).is_some_and(|it| it.is_in_order)
     }
 
+    /// Whether the destination's link follows the losses of its source.
+    pub(super) fn follows_losses(&self) -> bool {
+        let link = self.image(&self.destination).and_then(|image| mirrors::link(image, LINK));
+        link.is_some_and(|link| link.is_on(FOLLOW_LOSSES))
+    }
+
     /// The states of its partitions; none without the topic.
     pub(super) fn stored(&self) -> Vec<Stored> {
         let both = self.image(&self.destination).zip(self.topic_id(&self.destination));
@@ -147,6 +185,7 @@ impl Regions {
         has_link(&self.source)
             && has_link(&self.destination)
             && self.topic_id(&self.source).is_some()
+            && self.topic_id(&self.destination).is_some() == self.story.standby_settings().is_some()
     }
 
     /// Whether the mirror runs, and its replicas have cut all records of their own.
@@ -184,23 +223,28 @@ impl Regions {
             if end < stop.at.offset {
                 diary.find(format!("node {node} ends at {end} in {name}, before {stop:?}"));
             }
-            let open = open_transactions(&bytes_of(&view, stop.at.offset));
-            if open != stop.aborted || open.len() != stop.aborted_count {
+            let open = open_transactions(&bytes_of(&view, 0..stop.at.offset));
+            // Compaction removes the records that the stop has aborted.
+            let is_named = match self.story.is_compacted {
+                true => open.iter().all(|(id, _)| stop.aborted.iter().any(|named| named.0 == *id)),
+                false => open == stop.aborted && open.len() == stop.aborted_count,
+            };
+            if !is_named {
                 diary.find(format!("{name} had the open transactions {open:?} at {stop:?}"));
             }
-            if let Some((id, first)) = open_transactions(&bytes_of(&view, end)).first() {
+            if let Some((id, first)) = open_transactions(&bytes_of(&view, 0..end)).first() {
                 diary.find(format!("the transaction of producer {id} at {name}@{first} hangs"));
             }
         }
     }
 
-    /// All replicas of both clusters must have the same bytes. They are level.
+    /// All replicas of both clusters must have the same bytes behind the old records. They are level.
     pub(super) fn compare_bytes(&self) {
-        for partition in 0..PARTITIONS {
+        for (partition, start) in (0..).zip(&self.history_ends) {
             let mut first: Option<Vec<u8>> = None;
             for world in [&self.source, &self.destination] {
                 for (node, view) in views(world, partition) {
-                    let bytes = bytes_of(&view, view.high_watermark());
+                    let bytes = bytes_of(&view, *start..view.high_watermark());
                     let known = first.get_or_insert_with(|| bytes.clone());
                     if *known != bytes {
                         let at = known.iter().zip(&bytes).take_while(|(a, b)| a == b).count();
@@ -212,17 +256,5 @@ impl Regions {
             }
             self.diary.count(Event::EqualLogs, usize::from(first.is_some_and(|it| !it.is_empty())));
         }
-    }
-
-    /// Reads the committed records of a level cluster as a consumer does, and compares them with the book.
-    pub(super) async fn read_back(&self, world: &World) -> Option<()> {
-        let mut client = operator(world);
-        for partition in 0..PARTITIONS {
-            let found = world.read(&mut client, &TopicPartition::new(TOPIC, partition)).await?;
-            if let Some(difference) = self.book.borrow().difference(partition, &found) {
-                world.diary.find(difference);
-            }
-        }
-        (!self.diary.has_findings()).then_some(())
     }
 }

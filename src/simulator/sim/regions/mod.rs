@@ -1,11 +1,16 @@
 //! A run with two clusters, east and west, that mirror one topic. Each is a [`World`], with its faults and invariants.
 //!
 //! Producers write in the east, and the west begins to mirror. The mirror is stopped, in order or at once, the
-//! producers move, and the east takes the way back. Half of the runs switch a second time. Faults come all along.
+//! producers move, and the east takes the way back. Some runs switch a second time. Faults come all along.
+//!
+//! In two thirds of the runs the operator does more, as `story` has drawn it: `history` has clusters with different
+//! retentions, `markers` a compacted topic that stands still, and `losses` a source that loses records.
 //!
 //! # What must stay true
 //!
-//! * The destination's committed log is a prefix of the source's. It takes no write, and no partition fails.
+//! * The destination's committed log is a prefix of the source's. It takes no write, and no partition fails
+//!   without such a cause. With one it fails rather than differ from its source, or have less than it had.
+//! * Each committed record that nobody has ordered away stays readable: in a cluster, or where a mirror set it aside.
 //! * A stop in order loses nothing that was acknowledged before the source confirmed its ends.
 //! * Any stop loses exactly the records and transactions that it names, and leaves no transaction open.
 //! * No producer of the new primary is taken for one of the old: it is neither fenced nor a duplicate.
@@ -19,10 +24,34 @@ pub(super) mod book;
 // The looks into both clusters.
 mod checks;
 
-// Faults, the operator's requests, and waiting.
+// Old records, and different retentions.
+mod history;
+
+// A source that loses records.
+mod losses;
+
+// A mirror that misses markers and tombstones.
+mod markers;
+
+// The operator's requests.
+mod orders;
+
+// Pauses, and recoveries.
+mod recovery;
+
+// Faults, single writes, and waiting.
 mod steps;
 
-use std::cell::RefCell;
+// What the operator of a seed does.
+mod story;
+
+// The comparisons of records with the book.
+mod verdict;
+
+#[cfg(test)]
+mod tests;
+
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,7 +60,8 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use self::book::Book;
-use self::steps::Order;
+use self::orders::Order;
+use self::story::Story;
 use super::clients::writers;
 use super::counts::Event;
 use super::course::Features;
@@ -51,6 +81,7 @@ pub(super) const TOPIC: &str = "orders";
 pub(super) const PARTITIONS: PartitionId = 2;
 /// A run has about so many stretches with faults, which share its steps.
 const STRETCHES: usize = 8;
+const STRETCHES_WITH_STORY: usize = 12;
 /// Longer than a request takes on the slowest link.
 const LATE: Duration = Duration::from_secs(2);
 
@@ -58,6 +89,7 @@ const LATE: Duration = Duration::from_secs(2);
 pub(super) struct Regions {
     diary: Diary,
     random: Random,
+    story: Story,
     /// The cluster in which the producers write.
     source: World,
     destination: World,
@@ -67,33 +99,61 @@ pub(super) struct Regions {
     stretch: usize,
     book: Rc<RefCell<Book>>,
     writers: Vec<JoinHandle<()>>,
+    /// How often producers have started in the source since it became the source.
+    writer_starts: i64,
     /// The offsets below which the clusters must agree, by partition. Empty while a start or a stop moves them.
     common_ends: Vec<Offset>,
     /// Whether the source must stay switched off.
     is_source_dead: bool,
+    /// Whether the link must stay cut.
+    is_link_cut: bool,
+    /// Whether a partition of the mirror has a cause to fail.
+    may_fail: bool,
+    /// Whether the clusters have other records at the same offsets, until the way back.
+    has_diverged: bool,
+    /// Whether the operator has allowed the last start to truncate.
+    has_truncated: Cell<bool>,
+    /// Whether the operator has allowed a recovery to truncate, since the mirror last caught up.
+    has_recovered: Cell<bool>,
+    /// The offsets behind the old records, by partition.
+    history_ends: Vec<Offset>,
+    /// Whether each cluster must have them, by its subnet.
+    keeps_history: [bool; 2],
 }
 
 impl Regions {
     /// New machines, which are switched off.
     pub(super) fn new(seed: u64, steps: usize, diary: Diary) -> Self {
         let mut random = Random::new(seed);
+        let story = Story::draw(&mut random);
+        diary.note(format!("{story:?}"));
         let network = Network::new(random.next_u64());
         let [source, destination] = [(0, "east: "), (1, "west: ")].map(|(subnet, prefix)| {
-            let site = Site::new(&mut random, Features::default(), subnet);
+            let mut site = Site::new(&mut random, Features::default(), subnet);
+            story.adjust(subnet, &mut site.defaults);
             let own = Random::new(random.next_u64());
             World::at(site, network.clone(), own, diary.with_prefix(prefix))
         });
         Self {
-            book: Rc::new(RefCell::new(Book::new(diary.clone()))),
+            book: Rc::new(RefCell::new(Book::new(diary.clone(), story.is_compacted))),
             diary,
             random,
+            story,
             source,
             destination,
             images: [None, None],
-            stretch: steps / STRETCHES,
+            stretch: steps / if story.is_plain() { STRETCHES } else { STRETCHES_WITH_STORY },
             writers: Vec::new(),
+            writer_starts: 0,
             common_ends: Vec::new(),
             is_source_dead: false,
+            is_link_cut: false,
+            may_fail: false,
+            has_diverged: false,
+            has_truncated: Cell::new(false),
+            has_recovered: Cell::new(false),
+            history_ends: vec![0; PARTITIONS as usize],
+            keeps_history: [true; 2],
         }
     }
 
@@ -101,18 +161,40 @@ impl Regions {
     pub(super) async fn live(mut self) -> Option<()> {
         self.reach("whole clusters", None, 0, Self::is_whole).await?;
         self.reach("a topic and links", Some(Order::SetUp), 0, Self::is_set_up).await?;
-        self.start_writers().await?;
-        for _ in 0..=self.random.below(2) {
-            self.mirror().await?;
+        if let Some(history) = self.story.history {
+            self.migrate_history(history).await?;
+            self.start_writers().await?;
+        } else {
+            self.start_writers().await?;
+            self.start_mirror().await?;
+        }
+        self.run_mirror().await?;
+        if self.story.is_compacted {
+            self.outlast_markers().await?;
+        }
+        if let Some(loss) = self.story.loss {
+            self.lose_records(loss).await?;
+        }
+        // A story costs about as much as a second switch.
+        let switches = if self.story.is_plain() { 1 + self.random.below(2) } else { 1 };
+        for _ in 0..switches {
             self.switch().await?;
             self.start_writers().await?;
+            if self.story.history.is_some() || self.story.is_compacted || self.has_diverged {
+                self.return_carefully().await?;
+            } else {
+                self.start_mirror().await?;
+                if self.story.is_plain() {
+                    self.run_mirror().await?;
+                }
+            }
         }
-        self.mirror().await?;
-        self.source.shared.is_over.set(true);
-        let have_ended = |it: &Self| it.writers.iter().all(JoinHandle::is_finished);
-        self.reach("the end of the producers", None, 0, have_ended).await?;
+        self.end_writers().await?;
         self.reach("the same ends on all replicas", None, 0, Self::is_level).await?;
-        self.compare_bytes();
+        if !self.story.is_compacted {
+            self.compare_bytes();
+        }
+        self.check_survivors();
         self.heal();
         self.read_back(&self.source).await?;
         self.read_back(&self.destination).await
@@ -121,7 +203,9 @@ impl Regions {
     /// Lets producers write to the source, through some faults, until each one has been served.
     async fn start_writers(&mut self) -> Option<()> {
         self.source.diary.note("the producers write here");
-        self.writers = writers::start(&mut self.random, &self.source.shared, &self.book);
+        let (shared, earlier) = (&self.source.shared, self.writer_starts);
+        self.writers = writers::start(&mut self.random, shared, &self.book, earlier);
+        self.writer_starts += 1;
         self.upset(self.stretch / 2).await?;
         let are_served = |it: &Self| {
             let progress = it.source.shared.progress.borrow();
@@ -130,15 +214,26 @@ impl Regions {
         self.reach("service for all producers", None, 0, are_served).await
     }
 
-    /// Starts the mirror, and lets it run through a stretch of faults, perhaps with a pause.
-    async fn mirror(&mut self) -> Option<()> {
-        self.reach("whole clusters", None, 0, Self::is_whole).await?;
-        let existing = self.topic_id(&self.destination);
+    async fn end_writers(&mut self) -> Option<()> {
+        self.source.shared.is_over.set(true);
+        let have_ended = |it: &Self| it.writers.iter().all(JoinHandle::is_finished);
+        self.reach("the end of the producers", None, 0, have_ended).await
+    }
+
+    /// Notes that the destination's records may be cut from now on.
+    fn announce_start(&mut self) {
         self.destination.diary.note("the mirror starts here");
+        let is_way_back = self.diary.counts().of(Event::MirrorStart) > 0;
         self.diary.count(Event::MirrorStart, 1);
-        self.diary.count(Event::WayBack, usize::from(existing.is_some()));
+        self.diary.count(Event::WayBack, usize::from(is_way_back));
+        let existing = self.topic_id(&self.destination);
         self.destination.replicas.ignore(existing);
         self.common_ends.clear();
+    }
+
+    async fn start_mirror(&mut self) -> Option<()> {
+        self.reach("whole clusters", None, 0, Self::is_whole).await?;
+        self.announce_start();
         // A start may find a replica away.
         self.upset(self.stretch.min(1)).await?;
         self.reach("the start of the mirror", Some(Order::Start), self.stretch, Self::is_aligned)
@@ -146,12 +241,15 @@ impl Regions {
         self.destination.replicas.ignore(None);
         self.common_ends = vec![Offset::MAX; PARTITIONS as usize];
         // A request to start that came after the next stop would start the mirror again.
-        self.heal();
-        self.reach("a whole destination", None, 0, |it| it.destination.is_whole()).await?;
-        self.pass(LATE).await?;
+        self.settle().await
+    }
+
+    /// Lets the mirror run through a stretch of faults, perhaps with a pause.
+    async fn run_mirror(&mut self) -> Option<()> {
         self.intrude().await?;
         self.upset(self.stretch).await?;
-        if self.random.below(3) == 0 {
+        // A story has pauses of its own.
+        if self.story.is_plain() && self.random.below(3) == 0 {
             self.diary.count(Event::Pause, 1);
             self.change(Action::Pause, Phase::Paused, 0).await?;
             // Nor may a request to pause come after the one to resume.
@@ -167,7 +265,7 @@ impl Regions {
     async fn switch(&mut self) -> Option<()> {
         self.common_ends.clear();
         let asked_at = match self.random.below(2) {
-            0 => Some(self.stop_in_order().await?),
+            0 if !self.has_diverged => Some(self.stop_in_order().await?),
             _ => {
                 self.stop_at_once().await?;
                 None
@@ -176,7 +274,9 @@ impl Regions {
         self.writers.drain(..).for_each(|writer| writer.abort());
         let stops = self.stops()?;
         self.destination.diary.note(format!("the mirror has stopped: {stops:?}"));
-        self.common_ends = stops.iter().map(|stop| stop.at.offset).collect();
+        if !self.has_diverged {
+            self.common_ends = stops.iter().map(|stop| stop.at.offset).collect();
+        }
         if let Some(asked_at) = asked_at {
             self.book.borrow().check_order(&stops, asked_at, self.is_in_order());
         }
@@ -192,7 +292,7 @@ impl Regions {
         self.heal();
         self.read_back(&self.destination).await?;
         std::mem::swap(&mut self.source, &mut self.destination);
-        self.is_source_dead = false;
+        (self.is_source_dead, self.may_fail, self.writer_starts) = (false, false, 0);
         Some(())
     }
 

@@ -1,24 +1,22 @@
-//! The steps of a run with two clusters: faults on both sides and between them, the operator's requests, and waiting.
+//! The steps of a run with two clusters: faults on both sides and between them, single writes, and waiting.
 
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
+use super::book::{Batch, Book};
+use super::orders::{Order, operator};
 use super::{PARTITIONS, Regions, TOPIC};
 use crate::client::ClientError;
-use crate::client::mirrors::link::{BOOTSTRAP, Link};
+use crate::client::mirrors;
 use crate::client::mirrors::state::Phase;
-use crate::client::mirrors::{self, Action, Start};
-use crate::client::requests::create;
 use crate::error::ErrorCode;
-use crate::sim::clients::{Client, writers};
+use crate::sim::clients::writers;
 use crate::sim::counts::Event;
 use crate::sim::course::Step;
-use crate::sim::world::World;
 use crate::transport::memory;
+use crate::types::{Offset, PartitionId};
 
-/// The name of each cluster's link to the other.
-pub(super) const LINK: &str = "other";
 /// How long a goal may take after the last fault.
 const GOAL_MAX: Duration = Duration::from_secs(180);
 /// How long the operator waits for one request.
@@ -40,20 +38,6 @@ const STEPS: [Step; 12] = [
     Step::SlowDown,
     Step::Mend,
 ];
-
-/// A request of the operator. Each may be repeated.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Order {
-    /// Creates the topic at the source, and both links.
-    SetUp,
-    Start,
-    Change(Action),
-}
-
-/// A new client. With this seed it is not a hasty one.
-pub(super) fn operator(world: &World) -> Client {
-    Client::new("operator", 0, &world.shared)
-}
 
 impl Regions {
     /// Repeats `order` until `is_reached`. Up to `faults_max` faults come first. After them it must not take long.
@@ -106,23 +90,34 @@ impl Regions {
             .find(format!("{seconds} s after all faults, the run still waits for {goal}{refusal}"));
     }
 
-    async fn ask(&self, order: Order) -> Result<(), ClientError> {
-        let mut client = operator(&self.destination);
-        match order {
-            Order::SetUp => {
-                let mut other = operator(&self.source);
-                let mut request = create(TOPIC, PARTITIONS, &[]);
-                request.topics[0].replication_factor = 3;
-                other.cluster.ask(&request).await?;
-                mirrors::create(&mut other.cluster, &link_to(&self.destination)).await?;
-                mirrors::create(&mut client.cluster, &link_to(&self.source)).await
+    /// Writes one batch without idempotence to the source. Each attempt has a new draft. Returns its first offset and
+    /// its values.
+    pub(super) async fn append(
+        &mut self,
+        partition: PartitionId,
+        draft: impl Fn(&mut Book) -> Batch,
+    ) -> Option<(Offset, Vec<String>)> {
+        let (mut client, began) = (operator(&self.source), Instant::now());
+        while began.elapsed() < GOAL_MAX {
+            let batch = draft(&mut self.book.borrow_mut());
+            let values = batch.values.clone();
+            if let Some(offset) = writers::append(&mut client, &self.book, partition, batch).await {
+                return Some((offset, values));
             }
-            Order::Start => {
-                let options = Start { truncate: true, replication_factor: Some(3) };
-                mirrors::start(&mut client.cluster, LINK, TOPIC, options).await
-            }
-            Order::Change(action) => mirrors::change(&mut client.cluster, TOPIC, action).await,
+            self.heal();
+            self.pass(LOOK).await?;
         }
+        self.complain("a write to the source", None).await;
+        None
+    }
+
+    /// Writes a record to each partition. Returns the offsets behind them.
+    pub(super) async fn append_to_all(&mut self) -> Option<Vec<Offset>> {
+        let mut ends = Vec::new();
+        for partition in 0..PARTITIONS {
+            ends.push(self.append(partition, |book| book.draft(-1, 1)).await?.0 + 1);
+        }
+        Some(ends)
     }
 
     /// Writes to the destination, which must refuse unless the mirror is stopped.
@@ -163,6 +158,10 @@ impl Regions {
     pub(super) fn cut_link(&self) {
         self.diary.note("the link between the clusters is cut");
         self.diary.count(Event::LinkCut, 1);
+        self.separate();
+    }
+
+    fn separate(&self) {
         let cut = memory::Link { is_cut: true, ..memory::Link::default() };
         for here in &self.source.homes {
             for there in &self.destination.homes {
@@ -189,9 +188,12 @@ impl Regions {
         self.writers.drain(..).for_each(|writer| writer.abort());
     }
 
-    /// Mends the network, and starts all nodes but those of a dead source.
+    /// Repairs the network but for a link that must stay cut, and starts all nodes but those of a dead source.
     pub(super) fn heal(&mut self) {
         self.source.network.mend();
+        if self.is_link_cut {
+            self.separate();
+        }
         let source = (!self.is_source_dead).then_some(&mut self.source);
         for world in source.into_iter().chain([&mut self.destination]) {
             for node in 0..world.homes.len() {
@@ -223,9 +225,4 @@ impl Regions {
         }
         Some(())
     }
-}
-
-fn link_to(world: &World) -> Link {
-    let settings = [(BOOTSTRAP.to_owned(), world.site.bootstrap())].into();
-    Link { name: LINK.to_owned(), settings }
 }
