@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::sleep;
 
 use super::actor::WARNING_MS;
-use super::machine::census::{Assigned, Census};
+use super::machine::census::{Assigned, Census, Report, Stamp};
 use super::machine::ledger::Ledger;
 use super::reporting::{is_guarded, not_deleted};
 use super::{Tiering, duration};
@@ -38,6 +38,9 @@ const NAMED_MAX: usize = 20;
 /// A folder in the store, and its first object.
 type Folder = (String, ObjectId);
 
+/// The last report that was read of each broker.
+type Stamps = BTreeMap<NodeId, Stamp>;
+
 /// The result of a round.
 #[derive(Default)]
 struct Round {
@@ -55,7 +58,7 @@ impl Tiering {
         let (mut last, mut failures) = (Round::default(), 0u32);
         let interval_ms = self.tier().config.load().diskless_sweep_interval_ms();
         let (mut pause_ms, mut swept_at) = (EARLY_MS[0], self.passed());
-        let mut has_begun = false;
+        let (mut has_begun, mut stamps) = (false, Stamps::new());
         loop {
             sleep(duration(pause_ms.min(interval_ms))).await;
             let is_due = self.passed() - swept_at >= interval_ms;
@@ -67,7 +70,7 @@ impl Tiering {
                     continue;
                 }
             }
-            let why = match self.sweep_shared(&last).await {
+            let why = match self.sweep_shared(&last, &mut stamps).await {
                 Ok(round) => {
                     (last, failures) = (round, 0);
                     None
@@ -91,7 +94,7 @@ impl Tiering {
     }
 
     /// One round. `before` is the result of the last one. Error: the reason why nothing more can be deleted.
-    async fn sweep_shared(&self, before: &Round) -> Result<Round, String> {
+    async fn sweep_shared(&self, before: &Round, stamps: &mut Stamps) -> Result<Round, String> {
         let (diskless, storage) = (&self.tier().diskless, &self.tier().storage);
         // Before the logs are read: they have all references to earlier objects of this run.
         let unsettled = diskless.first_unsettled();
@@ -114,9 +117,9 @@ impl Tiering {
         let image = self.node.image.load_full();
         let assigned = assigned(&image);
         let mut reports = self.reports(&image, &assigned).await.map_err(text)?;
+        let mut needs = needs_of_living(&reports, stamps);
+        needs.join(&own.needs);
         reports.insert(self.node.node_id, own);
-        let mut needs = Needs::default();
-        reports.values().for_each(|report| needs.join(&report.needs));
         let ledger = self.learn(&needs, unsettled.run).await?;
         let late = |(node, id, _): Assigned| {
             let topic = image.topics.name(id.topic_id).map_or("", |name| name);
@@ -240,6 +243,18 @@ impl Tiering {
     }
 }
 
+/// The needs in those reports that have changed since they were last read. One that stands still may be from a later
+/// state of these disks: after a snapshot of running nodes, the metadata has the incarnation that went on to write it.
+fn needs_of_living(reports: &BTreeMap<NodeId, Report>, stamps: &mut Stamps) -> Needs {
+    let mut needs = Needs::default();
+    for (node, report) in reports {
+        if stamps.insert(*node, report.stamp).is_some_and(|before| before != report.stamp) {
+            needs.join(&report.needs);
+        }
+    }
+    needs
+}
+
 fn text(error: archive::Error) -> String {
     error.to_string()
 }
@@ -261,4 +276,20 @@ fn assigned(image: &Image) -> Vec<Assigned> {
         }
     }
     all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_report_that_stands_still_adds_nothing_to_the_ledger() {
+        let (object, mut stamps) = (ObjectId { node: 2, run: Uuid::ONE, number: 0 }, Stamps::new());
+        let is_learned = |round| {
+            let mut report = Report { stamp: (Uuid::ONE, round), ..Report::default() };
+            report.needs.add(object);
+            needs_of_living(&[(2, report)].into(), &mut stamps).has(object)
+        };
+        assert_eq!([7, 7, 8].map(is_learned), [false, false, true]);
+    }
 }
