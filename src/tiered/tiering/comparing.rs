@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use super::Tiering;
 use super::machine::backlog::{self, Closed, Limits};
-use crate::archive::IndexKind;
+use crate::archive::{Error as StoreError, IndexKind};
 use crate::error::Error;
 use crate::log::Log;
-use crate::log::epochs;
+use crate::log::epochs::{self, EpochEntry};
 use crate::log::segment::Segment;
 use crate::log::view::PartitionView;
 use crate::partition::replica::Replica;
@@ -59,14 +59,22 @@ impl Tiering {
     ) -> Result<(), String> {
         let (local_start, first) = (view.local_start_offset(), view.epochs().earliest());
         let known_from = first.map_or(local_start, |first| first.start_offset.min(local_start));
-        let before = copies.before(known_from, first.map_or(LeaderEpoch::MAX, |first| first.epoch));
+        let epoch = first.map_or(LeaderEpoch::MAX, |first| first.epoch);
+        let before = copies.before(known_from, epoch);
         let Some(copy) = before.filter(|_| known_from > view.log_start_offset()) else {
             return Ok(());
         };
         let failed = |why: String| format!("the leader epochs of a copy cannot be read: {why}");
         let text = self.tier().storage.index(&copies.key(copy), IndexKind::LeaderEpochs).await;
-        let text = text.map_err(|error| failed(error.to_string()))?.unwrap_or_default();
-        let older = epochs::decode(&text).map_err(failed)?;
+        let older = match text {
+            // A lost object must not stop all later copies and the retention. The metadata has the epochs too.
+            Err(StoreError::NotFound(_) | StoreError::Damaged(_)) => copies.epochs_before(
+                EpochEntry { epoch, start_offset: known_from },
+                view.log_start_offset(),
+            ),
+            Err(error) => return Err(failed(error.to_string())),
+            Ok(text) => epochs::decode(&text.unwrap_or_default()).map_err(failed)?,
+        };
         let restored = replica.with_log(move |log| match log.view().epochs().earliest() == first {
             true => log.restore_epochs(&older).map_err(|error| error.to_string()),
             false => Err("the log has changed while its leader epochs were restored".to_owned()),

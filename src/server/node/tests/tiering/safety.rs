@@ -157,6 +157,25 @@ fn a_lost_shared_object_is_named_and_does_not_stop_the_retention() {
 }
 
 #[test]
+fn a_lost_index_of_a_copy_does_not_stop_later_copies() {
+    simulate(|| async {
+        let mut site = Site::new(&[], &[]).await;
+        site.write(2).await;
+        site.until_starts((0, 2)).await;
+        let disk = Path::new(["/data", "/more"][site.replica().expect("it exists").log_dir()]);
+        site.kill().await;
+        // Without this file the log asks the copies for its older epochs.
+        site.files.remove(&disk.join("t-0/leader-epoch-checkpoint")).expect("it is there");
+        while site.store.lose(0, |key| key.ends_with(".indexes")).is_some() {}
+        site.start(&[]).await;
+        site.open().await;
+        site.write(1).await;
+        eventually("a later segment is copied", || site.starts() > Some((0, 2))).await;
+        assert_eq!(site.starts().map(|(start, _)| start), Some(0), "the older copies still count");
+    });
+}
+
+#[test]
 fn an_old_copy_of_the_disks_leaves_the_copies_that_it_has_not_seen_finished() {
     simulate(|| async {
         let mut site = Site::new(&[], &[]).await;
