@@ -73,7 +73,7 @@ impl Step {
     const fn once(self) -> Option<(usize, Event)> {
         match self {
             Self::BackUpSlowly => Some((3, Event::SlowBackup)),
-            Self::RunOldCluster => Some((10, Event::OldCluster)),
+            Self::RunOldCluster => Some((16, Event::OldCluster)),
             Self::AddBroker => Some((4, Event::NewBroker)),
             Self::LoseBroker => Some((12, Event::BrokerLoss)),
             _ => None,

@@ -64,8 +64,8 @@ impl World {
         alone.last()
     }
 
-    /// One of the objects of a copy. The newest copy keeps its indexes: as in Kafka, a new replica needs their leader
-    /// epochs and producers, and nothing else has them.
+    /// One of the objects of a copy. Those that reach up to a local log keep their indexes: as in Kafka, a new replica
+    /// begins with the producers in them, which nothing else has.
     fn part_of_copy(&mut self) -> Option<Loss> {
         let keys = self.bucket.store.keys();
         let own = keys.iter().filter(|key| key.starts_with(PEARS));
@@ -77,10 +77,12 @@ impl World {
         });
         let deleted = self.shared.known.borrow().deleted(&place());
         let copies: Vec<_> = with_offsets.filter(|(_, offsets)| offsets.end > deleted).collect();
-        let end = copies.iter().map(|(_, offsets)| offsets.end).max()?;
-        let (stem, offsets) = self.random.one(&copies).clone();
+        let nodes = self.homes.iter().filter_map(|home| home.node.as_ref());
+        let views = nodes.filter_map(|node| node.replicas().find(&place())?.open_view());
+        let local_start = views.map(|view| view.local_start_offset()).min()?;
+        let (stem, offsets) = (!copies.is_empty()).then(|| self.random.one(&copies).clone())?;
         let endings = [".log", ".indexes", ".rsm-manifest"];
-        let ending = if offsets.end == end { ".log" } else { *self.random.one(&endings) };
+        let ending = if offsets.end >= local_start { ".log" } else { *self.random.one(&endings) };
         Some(Loss { key: format!("{stem}{ending}"), offsets, is_shared: false })
     }
 
