@@ -111,7 +111,7 @@ const WITH_DIRECTORIES: [(Step, usize); 5] = [
 ];
 const WITH_COMPACTION: [(Step, usize); 2] =
     [(Step::LosePowerInCompaction, 3), (Step::LosePowerAfterCleanStart, 2)];
-const WITH_TIERING: [(Step, usize); 1] = [(Step::UpsetStore, 7)];
+const WITH_TIERING: [(Step, usize); 1] = [(Step::UpsetStore, 11)];
 const WITH_LOST_OBJECT: [(Step, usize); 1] = [(Step::LoseObject, 8)];
 const WITH_BACKUPS: [(Step, usize); 1] = [(Step::BackUp, 6)];
 const WITH_BACKUPS_AND_TIERING: [(Step, usize); 1] = [(Step::BackUpSlowly, 10)];
