@@ -10,12 +10,14 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
+import apache_kafka
 import pytest
 from confluent_kafka import Producer
 from door import Console, DoorNode, token
-from node import until
+from mixed_cluster import write_properties
+from node import Process, free_ports, until
 
-from web import Web
+from web import Web, tool
 
 OLDEST = {"from": "oldest"}
 
@@ -186,3 +188,26 @@ def test_a_change_that_is_too_heavy_for_the_writer_is_stored(node: DoorNode) -> 
     dense = {"schema": json.dumps({"type": "int", "x": [0] * 250_000}, separators=(",", ":"))}
     assert node.web("admin").ok("POST", "/subjects/dense/versions", dense)["version"] == 1
     assert node.web("admin").ok("GET", "/subjects/dense/versions") == [1]
+
+
+@pytest.mark.skipif(bool(apache_kafka.missing()), reason=apache_kafka.missing())
+def test_the_console_shows_a_broker_of_kafka_unless_the_address_matters(tmp_path: Path) -> None:
+    kafka, file, (users, nodes) = Process(), tmp_path / "kafka.properties", free_ports(2)
+    with DoorNode(tmp_path, "PLAIN") as node:
+        settings = dict(line.split("=", 1) for line in Path(node.file).read_text().splitlines())
+        listeners = f"USERS://127.0.0.1:{users},NODES://127.0.0.1:{nodes}"
+        own = {"process.roles": "broker", "node.id": 2, "listeners": listeners, "log.dirs": tmp_path / "kafka"}
+        write_properties(file, settings | own)
+        assert tool("storage", "format", "-t", node.CLUSTER_ID, "-c", file).returncode == 0
+        kafka.spawn(apache_kafka.server(str(file)), f"{file}.log")
+        try:
+            there = ("--bootstrap-server", f"127.0.0.1:{nodes}", "--topic", "there")
+            until("Kafka serves", lambda: not tool("topics", "--create", *there, "--replica-assignment=2").returncode)
+            assert tool("console-producer", *there, given="tea\n").returncode == 0
+            node.acl("alice", "READ", "there")
+            console = node.console("alice", "127.0.0.2")
+            until("the record is shown", lambda: console.ask("messages", topic="there", **OLDEST).body.get("records"))
+            node.acl("alice", "READ", "there", host="127.0.0.2", permission="DENY")
+            assert not console.ask("messages", topic="there", **OLDEST).body.get("records")
+        finally:
+            kafka.end()

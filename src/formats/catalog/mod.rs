@@ -188,7 +188,10 @@ impl Texts {
 
 /// Parsed schemas by their texts, not by their ids: an id may be given anew after a hard deletion. Clones share them.
 #[derive(Clone, Default)]
-pub struct Cache(Arc<Mutex<HashMap<Texts, (Arc<Schema>, usize)>>>);
+pub struct Cache(Arc<Mutex<HashMap<Texts, Weighed>>>);
+
+/// A schema and its weight.
+type Weighed = (Arc<Schema>, usize);
 
 impl Cache {
     fn get(&self, texts: &Texts) -> Option<Arc<Schema>> {

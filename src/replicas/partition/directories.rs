@@ -71,7 +71,7 @@ pub(super) fn start_late(
     })
 }
 
-/// What becomes of the records of a replica that is removed.
+/// The fate of the records of a replica that is removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fate {
     /// They are deleted after `file.delete.delay.ms`.

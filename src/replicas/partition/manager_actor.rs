@@ -13,7 +13,7 @@
 //! | a topic that is new, or has new partitions of this node | a replica, its actor, its directory |
 //! | a leader or its epoch | the replica's, at once; appends that wait are held against it |
 //! | a topic that is gone, or a replica of it | out of the table, renamed, removed later |
-//! | the same, if the image comes from a snapshot | out of the table, set aside: nothing shows that a person wanted it |
+//! | the same, if the image comes from a snapshot | out of the table, set aside: nothing shows who wanted it |
 //! | a configuration | the settings, then the open log's |
 //! | the first that knows this life of the node | all replicas start; unwanted directories are set aside |
 //!

@@ -83,7 +83,8 @@ pub struct PartitionTable {
     moves: Mutex<BTreeMap<TopicIdPartition, Arc<Move>>>,
     /// The offset of the newest metadata image that all replicas have applied.
     applied_offset: watch::Sender<Offset>,
-    /// See [`PartitionTable::loaded_offset`].
+    /// The offset of the newest metadata that this node has taken from a snapshot, and not record by record. It has not
+    /// seen why anything is missing there: the controllers may have lost their disks, or run on old copies.
     loaded_offset: AtomicI64,
     /// See [`PartitionTable::log_failures`].
     log_failures: AtomicU64,
@@ -174,12 +175,6 @@ impl PartitionTable {
         let _ = self.applied_offset.subscribe().wait_for(|applied| *applied >= offset).await;
     }
 
-    /// The offset of the newest metadata that this node has taken from a snapshot, and not record by record. It has not
-    /// seen why anything is missing there: the controllers may have lost their disks, or run on old copies.
-    pub fn loaded_offset(&self) -> Offset {
-        self.loaded_offset.load(Ordering::SeqCst)
-    }
-
     /// Notes metadata from a snapshot, before the replicas get it.
     pub fn set_loaded_offset(&self, offset: Offset) {
         self.loaded_offset.fetch_max(offset, Ordering::SeqCst);
@@ -187,7 +182,7 @@ impl PartitionTable {
 
     /// Whether this node has replayed every record between the image that its replicas follow and any newer one.
     pub(super) fn has_seen_all_changes(&self) -> bool {
-        *self.applied_offset.borrow() >= self.loaded_offset()
+        *self.applied_offset.borrow() >= self.loaded_offset.load(Ordering::SeqCst)
     }
 
     pub(super) fn set_applied_offset(&self, offset: Offset) {

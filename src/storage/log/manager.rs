@@ -170,8 +170,8 @@ impl LogManager {
         &self.master_keys
     }
 
-    /// The directories in all log directories that are not offline. Opens no file. Leaves out the logs that this process
-    /// is creating: they have the names of deleted ones until they are complete.
+    /// The directories in all log directories that are not offline. Opens no file. Leaves out the logs that this
+    /// process is creating: they have the names of deleted ones until they are complete.
     pub fn discover(&self) -> Result<Vec<Discovered>, Error> {
         let mut found = Vec::new();
         for (log_dir, dir) in self.dirs.iter().enumerate().filter(|(_, dir)| !dir.is_offline()) {

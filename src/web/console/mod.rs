@@ -63,6 +63,7 @@
 //! - Each call asks whether the login of its session still counts.
 //! - Calls, answers, sessions and connections are bounded.
 
+mod beside_kafka;
 mod cluster;
 mod configs;
 mod counters;

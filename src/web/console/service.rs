@@ -10,6 +10,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::beside_kafka::{self, Programs};
 use super::fault::Fault;
 use super::gate::Gate;
 use super::reply::Reply;
@@ -48,6 +49,7 @@ pub(super) struct Node {
     pub(super) clock: Clock,
     pub(super) registry: Registry,
     pub(super) gate: Gate,
+    pub(super) programs: Programs,
 }
 
 /// Serves until the socket fails.
@@ -58,7 +60,7 @@ pub async fn serve_console(spec: DoorSpec, gate: Gate, status: StatusTree) -> io
         door: Door::new("console", spec),
         sessions: Sessions::new(gate.needs_login(), clock.monotonic()),
         cookie: format!("vltava-console-{port}"),
-        node: Node { id, status, clock, registry, gate },
+        node: Node { id, status, clock, registry, gate, programs: Programs::default() },
     });
     let forgetting = async {
         loop {
@@ -200,6 +202,8 @@ impl Service {
         }
         let schemas = registry.is_used().then(|| local_registry::schemas(registry, caller));
         let answer = session.with_cluster(registry, caller, async |cluster| {
+            let mut own = Box::pin(beside_kafka::cluster(&self.node, &session.login, caller)).await;
+            let cluster = own.as_mut().unwrap_or(cluster);
             Box::pin(routes::answer(name, cluster, body, &self.node, schemas.as_ref())).await
         });
         let answer = async {

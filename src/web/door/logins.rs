@@ -126,6 +126,15 @@ impl Login {
         matches!(self.proof, Proof::Credentials(Credentials::Token(_), _))
     }
 
+    /// The mechanism, the name and the password, if it is by a password.
+    pub(crate) fn password(&self) -> Option<(Mechanism, &str, &str)> {
+        let Proof::Credentials(Credentials::Password { user, password }, grant) = &self.proof
+        else {
+            return None;
+        };
+        Some((grant.borrow().as_ref()?.mechanism, user, password))
+    }
+
     pub(super) async fn renew(
         &self,
         logins: Option<&Logins>,

@@ -64,6 +64,13 @@ pub struct DoorSpec {
     pub admission: watch::Receiver<Admission>,
 }
 
+/// Whether an ACL for the user names a host. Other users may change their address, as behind a proxy.
+pub(crate) fn rights_differ_by_host(registry: &Registry, caller: &Caller) -> bool {
+    let (image, user) = (registry.context().image(), caller.principal.as_str());
+    let mut acls = image.acls.by_id().values();
+    acls.any(|acl| acl.host != "*" && (acl.principal == user || acl.principal == "User:*"))
+}
+
 /// One life of a listener. It stays on its thread.
 pub(crate) struct Door {
     pub(crate) spec: DoorSpec,

@@ -44,7 +44,8 @@ pub enum Credentials {
 pub struct Grant {
     /// Its user.
     pub principal: Principal,
-    mechanism: Mechanism,
+    /// The mechanism that has accepted it.
+    pub mechanism: Mechanism,
     /// The end of its session, by the monotonic clock.
     ends_ms: Option<Millis>,
     /// The settings by which it was checked. They have the users of PLAIN.

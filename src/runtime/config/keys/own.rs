@@ -15,7 +15,7 @@ pub static OWN: &[Key] = keys! {
     "client.telemetry.series.max": Long = "0", AtLeast(0), Low, ReadOnly,
         "How many series the metrics that clients push (KIP-714) may take up. With 0 clients are not asked for any.";
     "console.broker.listener": String = "", Any, Low, ReadOnly,
-        "The broker's listener whose users the console has. Empty: the first one whose users have passwords, or any if none has users.";
+        "The broker's listener whose users the console has. Empty: the first one whose users have passwords, else tokens, or any if none has users.";
     "console.host.names": List = "", List, Low, ReadOnly,
         "The names by which browsers may reach the console, besides addresses and localhost.";
     "console.listener": String = "", Endpoint, Medium, ReadOnly,

@@ -20,6 +20,7 @@ use crate::client::offsets::{EARLIEST, LATEST};
 use crate::config::Config;
 use crate::door::Door;
 use crate::door::logins::Login;
+use crate::door::rights_differ_by_host;
 use crate::java::Pattern;
 use crate::principal::Principal;
 use crate::rest::call::{Answer, Call, number};
@@ -238,13 +239,6 @@ fn unknown() -> Failure {
     )
 }
 
-/// Whether an ACL for the user names a host. Other users may change their address, as behind a proxy.
-fn rights_differ_by_host(call: &Call<'_>) -> bool {
-    let (image, user) = (call.shared.registry.context().image(), call.caller.principal.as_str());
-    let mut acls = image.acls.by_id().values();
-    acls.any(|acl| acl.host != "*" && (acl.principal == user || acl.principal == "User:*"))
-}
-
 pub(super) async fn route(
     call: &Call<'_>,
     group: &str,
@@ -253,7 +247,9 @@ pub(super) async fn route(
 ) -> Result<Answer, Failure> {
     let (instances, key) = (&call.shared.instances, key(call, group, name));
     let handle = instances.open.borrow().get(&key).cloned().ok_or_else(unknown)?;
-    if handle.address != call.caller.address && rights_differ_by_host(call) {
+    if handle.address != call.caller.address
+        && rights_differ_by_host(&call.shared.registry, &call.caller)
+    {
         return Err(Failure::new(
             Failure::DENIED,
             "ACLs of this user name hosts, so an instance serves only the address that has made it.",

@@ -1,0 +1,95 @@
+//! The way to a cluster in which brokers still run Apache Kafka, which lets no node act for a user.
+//!
+//! The console then logs in as its user, at the gate's listener. Brokers see this node's address and not the browser's,
+//! so a user whose ACLs name hosts never comes this way.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use super::service::Node;
+use crate::api::schemas::Caller;
+use crate::client::{Cluster, Connection, Protection, Route, Security, Settings, identity};
+use crate::door::logins::Login;
+use crate::door::rights_differ_by_host;
+use crate::together::together;
+use crate::transport::Transport;
+use crate::types::{Millis, NodeId, host_port};
+use crate::{sasl, tls};
+
+/// How long requests that may succeed later are repeated.
+const RETRY_MAX: Duration = Duration::from_secs(8);
+/// How long a broker has to say which program it is.
+const ANSWER_MAX: Duration = Duration::from_secs(1);
+/// After this time, a broker that has not answered is asked again.
+const ASK_AGAIN_MS: Millis = 10_000;
+
+/// The brokers' answers to the question which program they are.
+#[derive(Default)]
+pub(super) struct Programs(RefCell<Option<Answers>>);
+
+struct Answers {
+    /// The brokers with their epochs. Another program registers with a new one.
+    brokers: Vec<(NodeId, i64)>,
+    has_kafka: bool,
+    valid_until_ms: Millis,
+}
+
+/// The cluster with the user's own login; none if all brokers run Vltava, or this user cannot come this way.
+pub(super) async fn cluster(node: &Node, login: &Login, caller: &Caller) -> Option<Cluster> {
+    let (image, now_ms) = (node.registry.context().image(), node.clock.monotonic());
+    let others: Vec<_> = image.cluster.alive_brokers().filter(|one| one.id != node.id).collect();
+    let brokers: Vec<_> = others.iter().map(|one| (one.id, one.epoch)).collect();
+    let is_current = |known: &&Answers| known.brokers == brokers && now_ms < known.valid_until_ms;
+    let known = node.programs.0.borrow().as_ref().filter(is_current).map(|known| known.has_kafka);
+    if others.is_empty() || known == Some(false) || rights_differ_by_host(&node.registry, caller) {
+        return None;
+    }
+    let settings = settings(node, login, caller)?;
+    let address = |id| {
+        let endpoint = image.cluster.endpoint(id, &node.gate.listener)?;
+        Some(host_port(&endpoint.host, endpoint.port))
+    };
+    if known.is_none() {
+        let asking = others.iter().map(|one| is_kafka(address(one.id), settings.clone()));
+        let answers = together(asking).await;
+        let has_kafka = answers.contains(&Some(true));
+        let valid_until_ms =
+            if answers.contains(&None) { now_ms + ASK_AGAIN_MS } else { Millis::MAX };
+        node.programs.0.replace(Some(Answers { brokers, has_kafka, valid_until_ms }));
+        if !has_kafka {
+            return None;
+        }
+    }
+    Some(Cluster::new(&address(node.id)?, settings, RETRY_MAX))
+}
+
+async fn is_kafka(address: Option<String>, settings: Settings) -> Option<bool> {
+    let address = address?;
+    let asking = async { identity::is_vltava(&Connection::open(&address, settings).await?).await };
+    timeout(ANSWER_MAX, asking).await.ok()?.ok().map(|is_vltava| !is_vltava)
+}
+
+/// The settings of a client with this login. None for a token or a certificate, which cannot be passed on.
+fn settings(node: &Node, login: &Login, caller: &Caller) -> Option<Settings> {
+    let (config, name) = (node.registry.context().config.load_full(), &node.gate.listener);
+    let protocol = config.security_protocol(name)?;
+    let login = match protocol.has_sasl() {
+        true => Some(login.password().map(|(by, user, password)| {
+            Arc::new(sasl::Login::with_password(by, user.to_owned(), password.to_owned()))
+        })?),
+        false => None,
+    };
+    // A client that shows the node's certificate is the node itself.
+    let is_own = |key: &str| key.starts_with("ssl.key") && !protocol.has_sasl();
+    let setting = |key: &str| config.of_listener(name, None, key).filter(|_| !is_own(key));
+    let tls = protocol.has_tls().then(|| tls::Client::load(&setting)).transpose().ok()?;
+    let security = Security::new(Protection { tls: tls.map(Arc::new), login });
+    Some(Settings {
+        client_id: format!("console-{}", caller.address),
+        route: Route { transport: Transport::Tcp, security },
+        ..Settings::default()
+    })
+}
