@@ -133,8 +133,8 @@ fn the_nodes_of_a_cluster_for_development_end_when_it_is_killed() {
     let runs = |pid: &&String| {
         std::fs::read(format!("/proc/{pid}/cmdline")).is_ok_and(|it| !it.is_empty())
     };
-    let deadline = std::time::Instant::now() + Duration::from_secs(30);
-    while pids.iter().any(|pid| runs(&pid)) && std::time::Instant::now() < deadline {
+    let deadline = Instant::now() + Duration::from_secs(30);
+    while pids.iter().any(|pid| runs(&pid)) && Instant::now() < deadline {
         std::thread::sleep(Duration::from_millis(20));
     }
     let left: Vec<&String> = pids.iter().filter(runs).collect();

@@ -105,7 +105,7 @@ enum Proof {
     None,
     Certificate(Rc<Certified>),
     /// Without a grant once it has been refused.
-    Credentials(Credentials, RefCell<Option<Grant>>),
+    Credentials(Credentials, Box<RefCell<Option<Grant>>>),
 }
 
 impl Login {
@@ -194,7 +194,10 @@ impl Logins {
     ) -> Result<Login, Refusal> {
         let grant = self.grant(context, &credentials, address).await?;
         let principal = grant.principal.clone();
-        Ok(Login { principal, proof: Proof::Credentials(credentials, RefCell::new(Some(grant))) })
+        Ok(Login {
+            principal,
+            proof: Proof::Credentials(credentials, Box::new(RefCell::new(Some(grant)))),
+        })
     }
 
     async fn grant(

@@ -248,7 +248,7 @@ pub(super) async fn route(
     let (instances, key) = (&call.shared.instances, key(call, group, name));
     let handle = instances.open.borrow().get(&key).cloned().ok_or_else(unknown)?;
     if handle.address != call.caller.address
-        && rights_differ_by_host(&call.shared.registry, &call.caller)
+        && rights_differ_by_host(&call.shared.registry, call.caller)
     {
         return Err(Failure::new(
             Failure::DENIED,
