@@ -55,6 +55,33 @@ pub(super) fn set_aside(logs: &LogManager, log_dir: usize, name: &TopicPartition
     }
 }
 
+/// Moves the folders of a partition's directory into a stray one, before the replica leaves that disk. They have records
+/// that a mirror or a recovery has cut, and no other replica has them.
+pub(super) fn spare_folders(
+    logs: &LogManager,
+    log_dir: usize,
+    name: &TopicPartition,
+) -> std::io::Result<()> {
+    let (files, Some(parent)) = (logs.files(), logs.dirs().get(log_dir)) else { return Ok(()) };
+    let dir = parent.path().join(names::partition(name));
+    let mut folders = match files.list(&dir) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+        entries => entries?,
+    };
+    folders.retain(|entry| entry.is_dir);
+    if folders.is_empty() {
+        return Ok(());
+    }
+    let stray = dir.with_file_name(names::stray(name, Uuid::random()));
+    files.create_dir(&stray)?;
+    files.fsync_dir(parent.path())?;
+    for folder in folders {
+        files.rename(&dir.join(&folder.name), &stray.join(&folder.name))?;
+    }
+    tracing::warn!(partition = %name, path = %stray.display(), "records that were cut from this replica stay here");
+    files.fsync_dir(&stray)
+}
+
 /// Starts a replica when the actors and directories of earlier ones with the same name are gone.
 pub(super) fn start_late(
     supervisor: Addr<Supervisor>,
@@ -76,6 +103,8 @@ pub(super) fn start_late(
 pub(super) enum Fate {
     /// They are deleted after `file.delete.delay.ms`.
     Deleted,
+    /// The same, but the topic goes on elsewhere: see [`spare_folders`].
+    Moved,
     /// They are [set aside](set_aside).
     Kept,
 }
@@ -90,7 +119,16 @@ pub(super) async fn remove_replica(
     fate: Fate,
 ) {
     ticket.comes().await;
-    let named = if fate == Fate::Deleted { names::deleted } else { names::stray };
+    let fate = match fate {
+        Fate::Moved => {
+            let (logs, replica) = (logs.clone(), replica.clone());
+            let sparing = move || spare_folders(&logs, replica.log_dir(), &replica.name);
+            let is_spared = matches!(crate::blocking::spawn_blocking(sparing).await, Ok(Ok(())));
+            if is_spared { Fate::Deleted } else { Fate::Kept }
+        }
+        other => other,
+    };
+    let named = if fate == Fate::Kept { names::stray } else { names::deleted };
     let new_name = named(&replica.name, Uuid::random());
     let wanted = new_name.clone();
     // This comes first: if the process dies now, the next start finds a deleted directory and not a partition.

@@ -386,7 +386,11 @@ impl PartitionManager {
     /// Removes a replica that the metadata no longer gives to this node. Its records go only if this node has replayed
     /// the decision.
     fn remove_unassigned(&mut self, replica: &Arc<Replica>) {
-        let fate = if self.spec.table.has_seen_all_changes() { Fate::Deleted } else { Fate::Kept };
+        let fate = match self.image.topics.by_id(replica.id.topic_id) {
+            _ if !self.spec.table.has_seen_all_changes() => Fate::Kept,
+            Some(_) => Fate::Moved,
+            None => Fate::Deleted,
+        };
         self.remove(replica, fate);
     }
 
@@ -396,7 +400,7 @@ impl PartitionManager {
         self.unknown.remove(&replica.id);
         // A later topic of the same name may use another log directory.
         let copy = self.places.forget(&replica.name, replica.log_dir());
-        self.remove_dirs(copy.into_iter().filter(|_| fate == Fate::Deleted).collect());
+        self.remove_dirs(copy.into_iter().filter(|_| fate != Fate::Kept).collect());
         if let Some(moving) = self.spec.table.moving(&replica.id) {
             moving.cancel();
         }

@@ -18,3 +18,28 @@ fn the_directory_of_another_topic_stays() {
         assert!(files.list(Path::new("/one/t-0")).is_ok());
     });
 }
+
+#[test]
+fn records_that_were_cut_outlast_a_reassignment_but_not_their_topic() {
+    System::new().block_on(async {
+        for (fate, wanted) in [(Fate::Moved, 1), (Fate::Deleted, 0)] {
+            let files = MemoryFiles::new();
+            let (logs, replica) =
+                (Arc::new(Fixture::new(files.clone()).logs), replica_with_id(7, 0));
+            drop(open_moved(&logs, &replica, NOW).unwrap());
+            files.create_dir(Path::new("/one/t-0/cut.5")).unwrap();
+            let top =
+                Supervisor::new("partitions", Intensity::per_minute(0), Clock::System).start();
+            let ticket = NameQueue::default().join(&replica.name);
+            tokio::time::pause();
+            remove_replica(logs, top, replica, ticket, fate).await;
+            tokio::time::resume();
+            let mut left = files.list(Path::new("/one")).unwrap();
+            left.retain(|entry| entry.name.ends_with("-stray"));
+            assert_eq!(left.len(), wanted);
+            for stray in left {
+                assert!(files.list(&Path::new("/one").join(stray.name).join("cut.5")).is_ok());
+            }
+        }
+    });
+}
