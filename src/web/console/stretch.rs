@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::fault::{Fault, check};
 use crate::client::Cluster;
 use crate::client::consumer::gap;
+use crate::error::ErrorCode;
 use crate::types::{NodeId, Offset, PartitionId, TopicPartition};
 use crate::wire::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
 use crate::wire::records::{Batch, Record, split};
@@ -227,6 +228,11 @@ async fn fetch(
     let bytes: usize = partitions.iter().flat_map(|one| &one.records).map(|it| it.len()).sum();
     round.bytes += bytes;
     for partition in &partitions {
+        // A broker that has just started does not know its copies in remote storage yet.
+        if partition.error_code == ErrorCode::ReplicaNotAvailable.code() {
+            round.is_held_back = true;
+            continue;
+        }
         check(partition.error_code, None)?;
         let mut known = stretches.iter_mut();
         let Some(stretch) = known.find(|one| one.partition == partition.partition_index) else {
