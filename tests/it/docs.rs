@@ -5,10 +5,11 @@ use std::path::{Path, PathBuf};
 
 use crate::tidy::{crates, modules};
 
-const PAGES: [&str; 23] = [
+const PAGES: [&str; 24] = [
     "README.md",
     "CONTRIBUTING.md",
     "ARCHITECTURE.md",
+    "docs/combinations.md",
     "docs/configuration.md",
     "docs/console.md",
     "docs/containers.md",
@@ -117,7 +118,12 @@ fn links_between_pages_lead_somewhere() {
             let target = folder.join(file);
             let heading = |line: &str| {
                 line.starts_with('#')
-                    && line.trim_start_matches('#').trim().to_lowercase().replace(' ', "-")
+                    && line
+                        .trim_start_matches('#')
+                        .trim()
+                        .to_lowercase()
+                        .replace('\'', "")
+                        .replace(' ', "-")
                         == anchor
             };
             if !target.exists() || !anchor.is_empty() && !read(target).lines().any(heading) {
