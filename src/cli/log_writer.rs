@@ -31,8 +31,8 @@ const CRATES: [&str; 18] = [
     "requests",
     "web",
     "server",
-    "simulator",
     "tools",
+    "simulator",
 ];
 
 /// Logs to standard error what `RUST_LOG` asks for, else what `log` does. `as_json` makes an object of each line.

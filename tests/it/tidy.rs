@@ -68,7 +68,9 @@ fn modules_use_only_modules_below() {
     let rank = |name: &str| layers.iter().position(|layer| layer == name);
     let mut complaints = Vec::new();
     for (path, text) in sources() {
-        let Some(own) = layer_of(&path).and_then(|layer| rank(&layer)) else { continue };
+        // The package is above all crates.
+        let layer = layer_of(&path).filter(|_| !path.starts_with("src/cli"));
+        let Some(own) = layer.and_then(|layer| rank(&layer)) else { continue };
         for (number, line) in text.lines().enumerate() {
             if line.trim_start().starts_with("//") {
                 continue;
@@ -267,7 +269,8 @@ fn functions_fit_a_screen() {
                     && (code.starts_with("pub")
                         || code.starts_with("async")
                         || code.starts_with("const")));
-            if !is_function || code.ends_with(';') {
+            let signature_end = lines[start..].iter().find(|line| line.ends_with([';', '{', '}']));
+            if !is_function || signature_end.is_some_and(|line| line.ends_with(';')) {
                 continue;
             }
             let indent = &line[..line.len() - code.len()];

@@ -55,8 +55,8 @@ pub(super) fn set_aside(logs: &LogManager, log_dir: usize, name: &TopicPartition
     }
 }
 
-/// Moves the folders of a partition's directory into a stray one, before the replica leaves that disk. They have records
-/// that a mirror or a recovery has cut, and no other replica has them.
+/// Moves the folders of a partition's directory into a stray one, before the replica leaves that disk. They have
+/// records that a mirror or a recovery has cut, and no other replica has them.
 pub(super) fn spare_folders(
     logs: &LogManager,
     log_dir: usize,

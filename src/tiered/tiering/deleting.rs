@@ -92,7 +92,7 @@ impl Tiering {
         self.delete(&copies, &doomed).await
     }
 
-    /// Deletes the copies of a partition whose topic is missing: all if its removal was seen, else only the marked ones.
+    /// Deletes the copies of a partition whose topic is missing: all if its removal was seen, else the marked ones.
     pub(super) async fn purge_deleted(&self, id: TopicIdPartition) -> Result<(), String> {
         let Some(copies) = self.tier().copies(&id).filter(|all| all.iter().len() > 0) else {
             return Ok(());

@@ -12,7 +12,7 @@ use crate::types::Uuid;
 use crate::wire::messages::controller_registration::ControllerRegistrationRequest;
 use crate::wire::messages::incremental_alter_configs::IncrementalAlterConfigsRequest;
 use crate::wire::stored::metadata::{
-    ConfigRecord, MetadataRecord, PartitionRecord, RemoveTopicRecord,
+    ConfigRecord, MetadataRecord, PartitionRecord, RemoveTopicRecord, UnfenceBrokerRecord,
 };
 
 const ID: Uuid = Uuid::from_bytes([7; 16]);
@@ -129,6 +129,8 @@ fn a_start_that_does_not_fit_is_refused() {
 #[test]
 fn one_request_starts_many_topics_but_none_that_collide() {
     let cluster = &mut linked();
+    let unfence = UnfenceBrokerRecord { id: 1, epoch: cluster.epoch(1), ..Default::default() };
+    cluster.take(vec![(MetadataRecord::UnfenceBroker(unfence), 0)]);
     let plan = Mirror { link: "east".to_owned(), ..Mirror::default() }.encode();
     let entries = [("plan", plan.as_str()), ("partitions", "1"), ("replication.factor", "1")];
     let entries = entries.map(|(name, value)| (name, Some(value.to_owned())));

@@ -1,5 +1,5 @@
-//! An operator who changes settings of topics and brokers. None of these allows a record to go, and each change that was
-//! acknowledged must be there at the end.
+//! An operator who changes settings of topics and brokers. None of these allows a record to go, and each change that
+//! was acknowledged must be there at the end.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! A store that loses one object of a topic. Only the records in that object are excused: all others must stay readable,
-//! and the topic's retention must pass the place of the loss.
+//! A store that loses one object of a topic. Only the records in that object are excused: all others must stay
+//! readable, and the topic's retention must pass the place of the loss.
 
 use std::ops::Range;
 use std::time::Duration;

@@ -119,8 +119,8 @@ impl World {
         self.wait_for_move(MOVE_MAX).await;
     }
 
-    /// A broker that is no controller dies for good. If its rack has no other for its replicas, a new one comes when the
-    /// healer has had the time for a wrong move.
+    /// A broker that is no controller dies for good. If its rack has no other for its replicas, a new one comes when
+    /// the healer has had the time for a wrong move.
     pub(in crate::sim) async fn lose_broker(&mut self) {
         let node = NODES as usize + self.random.below(self.homes.len() - NODES as usize);
         if !self.gather().await || !self.may_lose(node) {

@@ -50,7 +50,7 @@ fn the_healer_fills_a_new_broker_and_replaces_a_lost_one() {
     reach(features, aims, &[Event::HealerMove]);
 }
 
-/// Plants a mistake, and takes these steps with one seed after the other. The first finding must have one of the `signs`.
+/// Plants a mistake, and takes these steps with seed after seed. The first finding must have one of the `signs`.
 fn must_find(planted: &'static str, features: Features, steps: &'static [Step], signs: &[&str]) {
     let found = (0..SEEDS_MAX).find_map(|seed| {
         let mut steps = steps.iter().copied();

@@ -1,7 +1,7 @@
 //! A mirror of a compacted topic stands still within a transaction, for longer than `delete.retention.ms`.
 //!
-//! The source aborts the transaction, deletes a key, and compacts the marker and the tombstone away. A mirror that simply
-//! went on would keep the key, and would take the producer's next marker for the commit of the aborted records.
+//! The source aborts the transaction, deletes a key, and compacts the marker and the tombstone away. A mirror that
+//! simply went on would keep the key, and would take the producer's next marker for the commit of the aborted records.
 
 use std::time::Duration;
 

@@ -42,7 +42,7 @@ mod recovery;
 // Faults, single writes, and waiting.
 mod steps;
 
-// What the operator of a seed does.
+// The operator's story in a seed.
 mod story;
 
 // The comparisons of records with the book.

@@ -1,4 +1,4 @@
-//! What the operator of a seed does besides starting and stopping the mirror. A third of the seeds has none of it.
+//! The operator's work in a seed, besides starting and stopping the mirror. A third of the seeds has none of it.
 
 use crate::random::Random;
 use crate::types::Millis;

@@ -176,8 +176,10 @@ mod tests {
             assert!(bucket.get("a").await.is_err() && bucket.has("a").await.is_err());
         })
         .await;
-        with_store(&|head, _| head.path.ends_with("/a"), async |bucket| {
+        let is_denied = Cell::new(false);
+        with_store(&|head, _| is_denied.get() && head.path.ends_with("/a"), async |bucket| {
             bucket.put("a", "old".into()).await.expect("it is written");
+            is_denied.set(true);
             assert_eq!(bucket.get("a").await, Ok(None));
             assert!(bucket.put("a", "new".into()).await.is_err());
         })
