@@ -21,6 +21,17 @@ use crate::types::{LeaderEpoch, NodeId, Offset, Uuid};
 const REPORT_BYTES_MAX: usize = 64 << 20;
 
 impl Tiering {
+    /// Begins the ledger of new disks, long before they have references. Else a copy from before their first report
+    /// would pass for new disks too, and accept the reports of their later state.
+    pub(super) async fn begin_ledger(&self) -> Result<(), String> {
+        if self.change_ledger(|ledger| ledger.has_begun()).await? {
+            return Ok(());
+        }
+        let node = self.node.node_id;
+        let found = self.report_of(node).await.map_err(|error| error.to_string())?;
+        self.change_ledger(move |ledger| ledger.begin(node, found.map(|report| report.stamp))).await
+    }
+
     /// Records the objects before `unsettled` and those that the logs refer to, and writes the report into the store.
     pub(super) async fn publish(
         &self,

@@ -59,6 +59,8 @@ impl Tiering {
         let interval_ms = self.tier().config.load().diskless_sweep_interval_ms();
         let (mut pause_ms, mut swept_at) = (EARLY_MS[0], self.passed());
         let (mut has_begun, mut stamps) = (false, Stamps::new());
+        // After an error the first report begins it.
+        drop(self.begin_ledger().await);
         loop {
             sleep(duration(pause_ms.min(interval_ms))).await;
             let is_due = self.passed() - swept_at >= interval_ms;

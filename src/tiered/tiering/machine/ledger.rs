@@ -33,7 +33,7 @@ struct Run {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Ledger {
     runs: BTreeMap<(NodeId, Uuid), Run>,
-    /// False on a new disk, and after a release without a ledger.
+    /// False on a new disk, and after a release without a ledger, until the broker has looked for its report.
     has_reported: bool,
 }
 
@@ -55,6 +55,20 @@ impl Ledger {
 
     pub(crate) fn has_run(&self, node: NodeId, run: Uuid) -> bool {
         self.runs.contains_key(&(node, run))
+    }
+
+    pub(crate) const fn has_begun(&self) -> bool {
+        self.has_reported
+    }
+
+    /// Takes the report that was `found` in the store for the last one from before these disks, unless the ledger has
+    /// begun already.
+    pub(crate) fn begin(&mut self, node: NodeId, found: Option<Stamp>) {
+        if !std::mem::replace(&mut self.has_reported, true)
+            && let Some((writer, round)) = found
+        {
+            self.runs.entry((node, writer)).or_default().round = round;
+        }
     }
 
     /// The stamp for the next report of `run`, which will replace the one that was `found` in the store. Error: that
@@ -165,6 +179,15 @@ mod tests {
         assert_eq!(check((Uuid::ZERO, 1), &[]), Err(Uuid::ZERO));
         assert_eq!(check((FIRST, 2), &[]), Ok((SECOND, 1)));
         assert_eq!(check((FIRST, 3), &[FIRST]), Ok((SECOND, 2)));
+    }
+
+    #[test]
+    fn disks_that_were_copied_before_their_first_report_accept_no_later_one() {
+        let mut ledger = Ledger::default();
+        ledger.begin(1, Some((Uuid::ONE, 70)));
+        ledger.begin(1, Some((FIRST, 1)));
+        assert_eq!(ledger.next_report((1, SECOND), Some((FIRST, 1)), &[]), Err(FIRST));
+        assert_eq!(ledger.next_report((1, SECOND), Some((Uuid::ONE, 70)), &[]), Ok((SECOND, 1)));
     }
 
     #[test]
