@@ -36,6 +36,15 @@ def overrides(*settings: str) -> list[str]:
     return [part for setting in settings for part in ("--override", setting)]
 
 
+def stored_records(folder: Path | str) -> bytes:
+    """The bytes of all segments below a folder. A node that runs may rename directories and remove files meanwhile."""
+    while True:
+        try:
+            return b"".join(file.read_bytes() for file in Path(folder).rglob("*.log"))
+        except FileNotFoundError:
+            continue
+
+
 class Process:
     """The process of a node."""
 

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
-from node import Node, binary, free_ports, until
+from node import Node, binary, free_ports, stored_records, until
 from released_offers import call
 from s3_server import S3Server
 from test_transactions import read, send, transactional
@@ -286,7 +286,7 @@ def test_an_encrypted_topic_stays_encrypted(own_node_with: Callable[..., Node], 
     write(first, "cards", "secret-1 secret-2")
 
     def has_secret(folder: Path | str) -> bool:
-        return any(b"secret-" in file.read_bytes() for file in Path(folder).rglob("*.log"))
+        return b"secret-" in stored_records(folder)
 
     backup = ["backup", "-b", first.address, "--to"]
     in_clear = tool(*backup, tmp_path / "in-clear")

@@ -5,7 +5,7 @@ import os
 from collections.abc import Callable
 from pathlib import Path
 
-from node import Node, until
+from node import Node, stored_records, until
 from test_backup import on, write
 
 from web import tool
@@ -34,4 +34,4 @@ def test_records_of_an_encrypted_topic_reach_no_plain_queue(own_node_with: Calla
         return on(node, f"console-consumer --topic dlq.{group} --partition 0 --offset 0 --max-messages 1").strip()
 
     assert (letter("new"), letter("plain")) == ("secret", "null")
-    assert not any(b"secret" in file.read_bytes() for file in Path(node.directory).rglob("*.log"))
+    assert b"secret" not in stored_records(node.directory)

@@ -66,10 +66,10 @@ def test_a_topic_comes_back_with_its_offsets(own_node_with: Callable[..., Node],
     producer.begin_transaction()
     send(producer, "orders", "open")
     assert read(old, "orders", count=2) == ["a", "b"]
-    data = next(Path(new.directory).rglob("meta.properties")).parent
+    data = Path(new.directory)
 
     with S3Server() as store:
-        copy(store, next(Path(old.directory).rglob("orders-0")))
+        copy(store, Path(old.directory) / "orders-0")
         before, file = dict(store.objects), tmp_path / "server.properties"
         settings = store.properties(prefix="old/") | {"log.dirs": str(data)}
         file.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
