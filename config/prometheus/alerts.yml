@@ -127,6 +127,13 @@ groups:
           summary: "{{ $value }} log directories of {{ $labels.instance }} have failed"
           description: "The log names the error. The node uses the directory again after a restart."
 
+      - alert: VltavaDiskHangs
+        expr: max_over_time(vltava_log_dir_hung[2m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.log_dir }} on {{ $labels.instance }} does not answer"
+          description: "Its replicas hand over where others are in sync, and return when it answers again. Look at the volume."
+
       - alert: VltavaGroupLags
         expr: max by (group) (kafka_consumergroup_group_max_lag_seconds) > 600
         for: 10m

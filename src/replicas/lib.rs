@@ -6,7 +6,7 @@ use vltava_objects::archive;
 #[cfg(test)]
 use vltava_protocol::random;
 use vltava_protocol::{clock, error, java, types, wire};
-use vltava_runtime::{blocking, config, faults, metrics, supervision, together};
+use vltava_runtime::{blocking, config, device, faults, metrics, supervision, together};
 use vltava_storage::log;
 #[cfg(test)]
 use vltava_testing as testing;

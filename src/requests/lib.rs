@@ -10,7 +10,7 @@ use vltava_protocol::{clock, error, java, principal, types, wire};
 use vltava_quorum::{controller, raft};
 use vltava_registry::registry;
 use vltava_replicas::{coordinator, diskless, partition, remote_log, remote_read, replication};
-use vltava_runtime::{blocking, config, faults, logging, metrics, supervision, together};
+use vltava_runtime::{blocking, config, device, faults, logging, metrics, supervision, together};
 use vltava_storage::log;
 #[cfg(test)]
 use vltava_testing as testing;

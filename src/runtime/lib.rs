@@ -7,6 +7,9 @@ use vltava_testing as testing;
 // Work that waits for disks, on threads of its own.
 pub mod blocking;
 
+// The calls that wait for one disk, and whether it answers.
+pub mod device;
+
 // Runs several futures of one request at the same time.
 pub mod together;
 

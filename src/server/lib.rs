@@ -15,7 +15,7 @@ use vltava_requests::{api, audit, broker, net, telemetry};
 use vltava_runtime::faults;
 #[cfg(test)]
 use vltava_runtime::together;
-use vltava_runtime::{blocking, config, host_name, metrics, supervision};
+use vltava_runtime::{blocking, config, device, host_name, metrics, supervision};
 use vltava_storage::{encryption, log};
 #[cfg(test)]
 use vltava_testing as testing;

@@ -4,7 +4,7 @@ use vltava_cluster::metadata;
 use vltava_network::{client, transport};
 use vltava_objects::object_store;
 use vltava_protocol::{clock, error, random, types, wire};
-use vltava_runtime::{config, faults, together};
+use vltava_runtime::{config, device, faults, together};
 use vltava_server::node;
 use vltava_storage::log;
 use vltava_tools::cli;

@@ -1,7 +1,7 @@
 //! The files of partitions. No network, no actors.
 
 use vltava_protocol::{error, random, types, wire};
-use vltava_runtime::{config, faults};
+use vltava_runtime::{blocking, config, device, faults};
 #[cfg(test)]
 use vltava_testing as testing;
 

@@ -28,6 +28,7 @@ tests:
       - {series: 'vltava_log_dir_free_bytes{instance="a",log_dir="/d"}', values: "5x60"}
       - {series: 'vltava_log_dir_total_bytes{instance="a",log_dir="/d"}', values: "100x60"}
       - {series: 'kafka_log_logmanager_offlinelogdirectorycount{instance="a"}', values: "1x60"}
+      - {series: 'vltava_log_dir_hung{instance="a",log_dir="/d"}', values: "0x28 1 0x30"}
       - {series: 'kafka_consumergroup_group_max_lag_seconds{instance="a",group="g"}', values: "3600x60"}
       - {series: 'vltava_tls_certificate_expiry_timestamp_seconds{instance="a",listener="SSL"}', values: "88200x60"}
       - {series: 'vltava_actor_restarts_total{instance="a",supervisor="node"}', values: "0+1x60"}
@@ -40,6 +41,7 @@ tests:
           - {labels: '{alertname="VltavaBrokerFenced"}', value: 1}
           - {labels: '{alertname="VltavaCertificateExpires"}', value: 1}
           - {labels: '{alertname="VltavaDiskFills"}', value: 1}
+          - {labels: '{alertname="VltavaDiskHangs"}', value: 1}
           - {labels: '{alertname="VltavaGroupLags"}', value: 1}
           - {labels: '{alertname="VltavaLogDirectoryFailed"}', value: 1}
           - {labels: '{alertname="VltavaNoActiveController"}', value: 1}

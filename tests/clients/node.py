@@ -5,6 +5,7 @@ import signal
 import socket
 import subprocess
 import time
+import zlib
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, Self
@@ -34,6 +35,12 @@ def until(what: str, condition: Callable[[], object], seconds: float = 60) -> No
 def overrides(*settings: str) -> list[str]:
     """Settings of the form `key=value` as options of `vltava dev`."""
     return [part for setting in settings for part in ("--override", setting)]
+
+
+def serving_threads() -> int:
+    """Half of the tests, by their names, get the threads of a server. 0 leaves the choice to the node."""
+    test = os.environ.get("PYTEST_CURRENT_TEST", "").rsplit(" ", 1)[0]
+    return 4 * (zlib.crc32(test.encode()) % 2)
 
 
 def stored_records(folder: Path | str) -> bytes:
@@ -73,7 +80,7 @@ class Node(Process):
 
     def __init__(self, directory: str, *settings: str) -> None:
         self.directory = directory
-        self.overrides = overrides(*settings)
+        self.overrides = overrides(f"serving.threads={serving_threads()}", *settings)
         self.address = ""
 
     def start(self, port: int = 0) -> Self:
@@ -110,6 +117,7 @@ class Server(Process):
         os.makedirs(directory)
         self.file = os.path.join(directory, "server.properties")
         settings.setdefault("log.dirs", os.path.join(directory, "data"))
+        settings.setdefault("serving.threads", serving_threads())
         with open(self.file, "w") as file:
             file.writelines(f"{key}={value}\n" for key, value in settings.items())
         format_ = [binary(), "storage", "format", "-t", self.CLUSTER_ID, "-c", self.file]

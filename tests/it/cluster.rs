@@ -12,7 +12,7 @@ use std::process::{Child, Command, Output, Stdio};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use super::live::until;
+use super::live::{serving_threads, until};
 
 /// The id of every cluster. Each has ports and directories of its own.
 const CLUSTER_ID: &str = "4L6g3nShT-eMCtK--X86sw";
@@ -138,6 +138,7 @@ impl Cluster {
             format!("offsets.topic.replication.factor={factor}"),
             format!("transaction.state.log.replication.factor={factor}"),
         ];
+        common.extend(serving_threads().map(str::to_owned));
         common.extend(COMMON.iter().chain(overrides).map(|&setting| setting.to_owned()));
         let dir = tempfile::tempdir().expect("a folder");
         let mut cluster = Self { members: BTreeMap::new(), common, client: None, dir };

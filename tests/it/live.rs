@@ -15,6 +15,12 @@ pub(super) struct Node {
     pub(super) dir: tempfile::TempDir,
 }
 
+/// The setting that gives half of the tests, by their names, the threads of a server on any machine.
+pub(super) fn serving_threads() -> Option<&'static str> {
+    let name = std::thread::current().name().map_or(0, str::len);
+    name.is_multiple_of(2).then_some("serving.threads=4")
+}
+
 impl Node {
     pub(super) fn start(overrides: &[&str]) -> Self {
         Self::start_in(tempfile::tempdir().expect("a folder"), overrides)
@@ -38,6 +44,7 @@ impl Node {
 
     fn start_with(mut command: Command, dir: tempfile::TempDir, arguments: &[&str]) -> Self {
         command.arg("dev").arg("--dir").arg(dir.path().join("data")).args(["--port", "0"]);
+        command.args(serving_threads().into_iter().flat_map(|setting| ["--override", setting]));
         command.args(arguments);
         let log = std::fs::File::create(dir.path().join("log")).expect("a log");
         let mut process = command.stdout(Stdio::piped()).stderr(log).spawn().expect("a process");

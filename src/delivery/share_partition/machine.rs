@@ -95,6 +95,10 @@ impl Machine {
         available.or((self.in_flight() < settings.in_flight_max).then_some(self.next))
     }
 
+    pub(super) const fn is_done_up_to(&self, end: Offset) -> bool {
+        self.start == end && self.next == end
+    }
+
     /// How many of the records may be acquired, if there is room for those behind the last one.
     pub(super) fn available(&self, records: Span) -> i64 {
         let mut count = records.and(Span::new(self.next, Offset::MAX - 1)).len().max(0);

@@ -139,6 +139,13 @@ impl SharePartition {
         next.filter(|_| !self.is_over())
     }
 
+    /// Whether the group is done with all records below `end`, and has had no others. Then only new records, or another
+    /// leader, can give it anything to do.
+    pub fn is_done_up_to(self: &Arc<Self>, end: Offset) -> bool {
+        let (state, ..) = self.begin();
+        state.machine.is_done_up_to(end) && !self.is_over()
+    }
+
     /// How many records from `first` to `last` nobody has, if the log has all of them.
     pub fn available(&self, first: Offset, last: Offset) -> usize {
         let count = self.state.lock().machine.available(Span::new(first, last));

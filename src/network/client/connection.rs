@@ -6,13 +6,14 @@
 use std::collections::HashMap;
 use std::io;
 use std::marker::PhantomData;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
@@ -30,6 +31,11 @@ use crate::wire::messages::envelope::EnvelopeRequest;
 
 /// The longest response: a gigabyte, far above the size that any setting makes a broker send.
 pub(crate) const FRAME_BYTES_MAX: usize = 1 << 30;
+
+/// The sizes of responses whose memory is used again: the kernel would clear new pages for each.
+const LARGE_BYTES: Range<usize> = 128 << 10..16 << 20;
+/// How long that memory waits for the next response.
+const LARGE_KEPT: Duration = Duration::from_secs(1);
 
 /// The settings of a connection.
 #[derive(Clone, Debug)]
@@ -401,8 +407,16 @@ fn end(waiting: &Waiting, counted: &Counted) {
     }
 }
 
-async fn read_frames(mut read: ReadHalf, waiting: Waiting, counted: Counted) {
-    while let Ok(frame) = read_frame(&mut read).await {
+async fn read_frames(read: ReadHalf, waiting: Waiting, counted: Counted) {
+    // With the buffer, a small response takes one system call.
+    let (mut read, mut large) = (BufReader::new(read), None::<Bytes>);
+    loop {
+        if large.is_some() && timeout(LARGE_KEPT, read.fill_buf()).await.is_err() {
+            large = None;
+        }
+        let spare = large.take().and_then(|large| large.try_into_mut().ok());
+        let Ok(frame) = read_frame(&mut read, spare).await else { break };
+        large = LARGE_BYTES.contains(&frame.len()).then(|| frame.clone());
         counted.tell(|traffic, address| traffic.response(address, frame.len() + LENGTH_BYTES));
         let Some(correlation_id) = frame.first_chunk::<4>().map(|id| i32::from_be_bytes(*id))
         else {
@@ -416,13 +430,22 @@ async fn read_frames(mut read: ReadHalf, waiting: Waiting, counted: Counted) {
     end(&waiting, &counted);
 }
 
-pub(super) async fn read_frame(read: &mut (impl AsyncRead + Unpin)) -> io::Result<Bytes> {
+/// Reads one response. A large one goes into `spare`, if that has room.
+pub(super) async fn read_frame(
+    read: &mut (impl AsyncRead + Unpin),
+    spare: Option<BytesMut>,
+) -> io::Result<Bytes> {
     let size = usize::try_from(read.read_i32().await?)
         .ok()
         .filter(|size| *size <= FRAME_BYTES_MAX)
         .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "no length of an answer"))?;
-    // The memory grows with the bytes received.
-    let mut frame = BytesMut::with_capacity(size.min(1 << 16));
+    let mut frame = match spare {
+        Some(spare) if LARGE_BYTES.contains(&size) && spare.capacity() >= size => spare,
+        // Pages count only once bytes have arrived in them. Some more let the next response fit too.
+        _ if LARGE_BYTES.contains(&size) => BytesMut::with_capacity(size + size / 2),
+        _ => BytesMut::with_capacity(size.min(LARGE_BYTES.end)),
+    };
+    frame.clear();
     while frame.len() < size {
         let left = (size - frame.len()) as u64;
         if (&mut *read).take(left).read_buf(&mut frame).await? == 0 {

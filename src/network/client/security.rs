@@ -118,7 +118,7 @@ impl Talk<'_> {
         let frame = exchange::frame(request, version, self.next_id, Some(self.client_id))?;
         self.stream.write_all(&frame).await?;
         self.stream.flush().await?;
-        let answer = read_frame(&mut self.stream).await?;
+        let answer = read_frame(&mut self.stream, None).await?;
         Ok(exchange::decode::<R>(answer, version)?)
     }
 

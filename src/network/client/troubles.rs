@@ -17,6 +17,8 @@ use crate::wire::messages::describe_log_dirs::{
 
 /// The number of the tagged field. Kafka counts its own up from 0.
 const TAG: u32 = 30_303;
+/// The end of [`does_not_answer`], by which tools know its kind.
+const HANGS: &str = " does not answer";
 /// The time that one broker has to answer, and the time for all of them.
 const ANSWER_MAX: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(6)];
 
@@ -38,6 +40,8 @@ pub enum Kind {
     Full(bool),
     /// A log directory has failed.
     Offline,
+    /// The disk of a log directory does not answer, or has only just begun to again.
+    Hung,
     /// The node itself reports that a part of it does not work.
     Reported,
     /// The broker has not answered. It may be well, and out of reach from here.
@@ -54,6 +58,11 @@ pub fn has_failed(path: &str) -> String {
     format!("the directory {path} has failed")
 }
 
+/// The sentence for a directory whose disk hangs.
+pub fn does_not_answer(path: &str) -> String {
+    format!("the disk of the directory {path}{HANGS}")
+}
+
 /// Adds a node's report to the tagged fields of a response, if there is something to report.
 pub fn attach(tags: &mut UnknownTags, lines: &[String]) {
     if !lines.is_empty() {
@@ -64,7 +73,14 @@ pub fn attach(tags: &mut UnknownTags, lines: &[String]) {
 /// The report of `node` in the tagged fields of its response.
 pub fn reported(node: NodeId, tags: &UnknownTags) -> Vec<Trouble> {
     let Some((_, body)) = tags.iter().find(|(tag, _)| *tag == TAG) else { return Vec::new() };
-    let trouble = |line: &str| Trouble { node, kind: Kind::Reported, text: line.to_owned() };
+    let trouble = |line: &str| {
+        let is_hung = line.starts_with("the disk of") && line.ends_with(HANGS);
+        Trouble {
+            node,
+            kind: if is_hung { Kind::Hung } else { Kind::Reported },
+            text: line.to_owned(),
+        }
+    };
     String::from_utf8_lossy(body).lines().map(trouble).collect()
 }
 

@@ -4,6 +4,7 @@
 //! nothing of frames. The tools of the command line use TCP.
 
 // The simulated network.
+mod buffered;
 pub mod memory;
 mod secure;
 
@@ -85,7 +86,7 @@ impl Stream {
     pub fn handle(&self) -> Handle {
         let socket = match self {
             Self::Tcp(stream) => stream,
-            Self::Tls(stream) => stream.get_ref().0,
+            Self::Tls(stream) => &stream.get_ref().0.socket,
             Self::Memory(_) => return Handle(None),
         };
         Handle(SockRef::from(socket).try_clone().ok())

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ServerConfig};
-use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::Stream;
+use super::buffered::Buffered;
 
 /// A socket with TLS.
-pub type TlsStream = tokio_rustls::TlsStream<TcpStream>;
+pub type TlsStream = tokio_rustls::TlsStream<Buffered>;
 
 impl Stream {
     /// Makes the handshake of the side that has accepted the connection. Nothing is allocated for it before the first
@@ -21,9 +21,9 @@ impl Stream {
         if let Err(error) = stream.readable().await {
             return Err((error, Self::Tcp(stream)));
         }
-        match TlsAcceptor::from(config).accept(stream).into_fallible().await {
+        match TlsAcceptor::from(config).accept(Buffered::new(stream)).into_fallible().await {
             Ok(stream) => Ok(Self::Tls(Box::new(stream.into()))),
-            Err((error, stream)) => Err((error, Self::Tcp(stream))),
+            Err((error, stream)) => Err((error, Self::Tcp(stream.socket))),
         }
     }
 
@@ -34,7 +34,7 @@ impl Stream {
         name: ServerName<'static>,
     ) -> io::Result<Self> {
         let Self::Tcp(stream) = self else { return Err(not_here()) };
-        let stream = TlsConnector::from(config).connect(name, stream).await?;
+        let stream = TlsConnector::from(config).connect(name, Buffered::new(stream)).await?;
         Ok(Self::Tls(Box::new(stream.into())))
     }
 

@@ -138,7 +138,7 @@ pub(super) fn start(
 ) -> (Quorum, actix::Addr<Supervisor>, tokio::sync::oneshot::Receiver<End>) {
     let (quorum, tell) = (Quorum::default(), tokio::sync::oneshot::channel());
     let top = Supervisor::new("top", Intensity::per_minute(3), Clock::System)
-        .child(QuorumActor::child(spec, &quorum, None))
+        .child(QuorumActor::child(spec, &quorum, Default::default()))
         .on_end(move |end| drop(tell.0.send(end)));
     (quorum, top.start(), tell.1)
 }

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::error::{Error, ErrorCode};
-use crate::log::view::{FetchData, PartitionView};
+use crate::log::view::{FetchData, PartitionView, ReadRange};
 use crate::log::waiters::{Wake, Watch};
 use crate::metadata::Image;
 use crate::metrics::{Leading, QuorumMetrics};
@@ -455,7 +455,7 @@ impl Quorum {
             (Ok(_), None) => Err(ErrorCode::BrokerNotAvailable),
             (Ok(Compared::Diverging(end)), _) => Ok(FetchOutcome::Diverging(end)),
             (Ok(Compared::Snapshot(snapshot)), _) => Ok(FetchOutcome::Snapshot(snapshot)),
-            (Ok(Compared::Same), Some(view)) => match read(view, query) {
+            (Ok(Compared::Same), Some(view)) => match read(view, query).await {
                 Err(ErrorCode::KafkaStorageError) => self.covering_snapshot(query.position).await,
                 read => read,
             },
@@ -489,9 +489,19 @@ impl Quorum {
     }
 }
 
-fn read(view: &PartitionView, query: LogQuery) -> Result<FetchOutcome, ErrorCode> {
-    let end = view.log_end_offset();
-    match view.read(query.position.offset, query.max_bytes, true, end) {
+/// Reads on this thread only from the page cache. The quorum's actor has just answered, so its disk does.
+async fn read(view: &Arc<PartitionView>, query: LogQuery) -> Result<FetchOutcome, ErrorCode> {
+    let (from, up_to) = (query.position.offset, view.log_end_offset());
+    let range = ReadRange { from, up_to, max_bytes: query.max_bytes, min_one: true };
+    let found = match view.read_cached(range, range.max_bytes) {
+        Some(found) => found,
+        None => {
+            let view = view.clone();
+            let loading = crate::blocking::spawn_blocking(move || view.load(range));
+            loading.await.map_err(|_| ErrorCode::UnknownServerError)?.map(|(found, _)| found)
+        }
+    };
+    match found {
         Ok(data) => Ok(FetchOutcome::Records(data)),
         Err(Error::Api(error)) => Err(error.code),
         Err(error) => {

@@ -45,7 +45,7 @@ fn an_observer_without_room_keeps_to_its_leader_and_waits() {
         let quorum = Quorum::default();
         let patient = QuorumSpec { clock: thread_clock(), ..observer(&far, &network) };
         let top = Supervisor::new("top", Intensity::per_minute(3), Clock::System)
-            .child(QuorumActor::child(patient, &quorum, None));
+            .child(QuorumActor::child(patient, &quorum, Default::default()));
         let status = top.status();
         let _observing = top.start();
         leads(&quorum, 1).await;
@@ -233,7 +233,7 @@ fn an_observer_refuses_a_damaged_snapshot_and_lives_on() {
         let network = Arc::new(Network::of([(9093, &leader)]));
         let quorum = Quorum::default();
         let top = Supervisor::new("top", Intensity::per_minute(3), Clock::System)
-            .child(QuorumActor::child(observer(&far, &network), &quorum, None));
+            .child(QuorumActor::child(observer(&far, &network), &quorum, Default::default()));
         let status = top.status();
         let _observing = top.start();
         until(|| network.snapshots() > 1).await;

@@ -44,9 +44,9 @@ impl Registry {
             && self.uncleanable.get(id).is_none_or(|failed| failed.retry_at <= now)
     }
 
-    /// The number of partitions that are being compacted.
-    pub(super) fn running(&self) -> usize {
-        self.running.len()
+    /// The number of partitions that are being compacted, among those for which `counts` is true.
+    pub(super) fn running_if(&self, counts: impl Fn(&TopicIdPartition) -> bool) -> usize {
+        self.running.iter().filter(|id| counts(id)).count()
     }
 
     /// Marks a partition as being compacted. False if it is already.

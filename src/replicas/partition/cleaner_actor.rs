@@ -100,7 +100,7 @@ impl Cleaner {
         if self.looking || !config.log_cleaner_enable() {
             return;
         }
-        if self.spec.state.registry.lock().running() >= threads {
+        if self.spec.state.registry.lock().running_if(|id| self.advances(id)) >= threads {
             return self.later(ctx);
         }
         self.looking = true;
@@ -110,6 +110,11 @@ impl Cleaner {
             cleaner.rested = rested;
             cleaner.begin(found, ctx);
         }));
+    }
+
+    /// Whether the compaction of this partition counts for `log.cleaner.threads`: not while its disk is stuck.
+    fn advances(&self, id: &TopicIdPartition) -> bool {
+        self.spec.table.get(id).is_none_or(|replica| !replica.device().is_stuck())
     }
 
     fn later(&mut self, ctx: &mut Context<Self>) {
@@ -127,7 +132,7 @@ impl Cleaner {
         for (replica, candidate) in in_order(found) {
             let state = self.spec.state.clone();
             let mut registry = state.registry.lock();
-            if registry.running() >= threads {
+            if registry.running_if(|id| self.advances(id)) >= threads {
                 break;
             }
             if !registry.begin(replica.id) {
@@ -178,6 +183,7 @@ impl Look {
             let is_free = self.spec.state.registry.lock().is_free(&replica.id, now);
             if replica.settings().config.compact
                 && !replica.is_offline()
+                && !replica.device().is_stuck()
                 && self.spec.table.moving(&replica.id).is_none()
                 && is_free
                 && self.is_open(&replica).await
@@ -200,11 +206,13 @@ impl Look {
             return false;
         }
         let (logs, at) = (self.spec.logs.clone(), replica.clone());
-        let dirty =
-            crate::blocking::spawn_blocking(move || logs.may_be_dirty(at.log_dir(), &at.name))
-                .await;
-        if dirty.unwrap_or(false) {
-            return replica.view().await.is_ok();
+        let device = replica.device();
+        let Ok(is_dirty) = device.run(move || logs.may_be_dirty(at.log_dir(), &at.name)).await
+        else {
+            return false;
+        };
+        if is_dirty {
+            return matches!(device.unless_stuck(replica.view()).await, Ok(Ok(_)));
         }
         self.rested.insert(replica.id);
         false

@@ -193,8 +193,8 @@ impl Compaction {
     }
 
     async fn write_checkpoint(&self, name: &'static str) -> Result<(), Early> {
-        let logs = self.spec.logs.clone();
-        Ok(crate::blocking::spawn_blocking(move || logs.write_checkpoint(name)).await?)
+        let (logs, log_dir) = (self.spec.logs.clone(), self.replica.log_dir());
+        Ok(crate::blocking::spawn_blocking(move || logs.write_checkpoint(log_dir, name)).await?)
     }
 
     /// Puts a finished segment in place of the old ones. The names are synced on the blocking pool.

@@ -232,7 +232,7 @@ impl Handler<Resign> for PartitionActor {
     fn handle(&mut self, _: Resign, _: &mut Context<Self>) {
         let replica = &self.spec.replica;
         let since = self.spec.clock.monotonic() - SILENCE_MAX_MS;
-        if replica.leads() && !replica.machine.lock().hears_others(since) {
+        if replica.leads() && !replica.hears_others(since) {
             // If the others are gone, nobody could lead any more.
             return replica.resign_later();
         }

@@ -2,6 +2,7 @@
 //! Replicas of the same name wait for each other.
 
 use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -34,10 +35,10 @@ pub(super) async fn until_removable(logs: &LogManager, log_dir: usize, delay_ms:
 pub(super) async fn make_dirs(opening: Arc<Opening>, new: Vec<Arc<Replica>>) {
     for replica in new {
         let _permit = opening.making_permit().await;
-        match replica.make().await {
-            // The replica was removed in the meantime.
-            Ok(()) | Err(ErrorCode::NotLeaderOrFollower) => {}
-            Err(code) => {
+        match replica.device().unless_stuck(replica.make()).await {
+            // The replica was removed in the meantime, or its first request creates the directory.
+            Ok(Ok(()) | Err(ErrorCode::NotLeaderOrFollower)) | Err(_) => {}
+            Ok(Err(code)) => {
                 tracing::warn!(partition = %replica.name, %code, "a new partition's log cannot be made");
             }
         }
@@ -121,9 +122,9 @@ pub(super) async fn remove_replica(
     ticket.comes().await;
     let fate = match fate {
         Fate::Moved => {
-            let (logs, replica) = (logs.clone(), replica.clone());
-            let sparing = move || spare_folders(&logs, replica.log_dir(), &replica.name);
-            let is_spared = matches!(crate::blocking::spawn_blocking(sparing).await, Ok(Ok(())));
+            let (logs, own) = (logs.clone(), replica.clone());
+            let sparing = move || spare_folders(&logs, own.log_dir(), &own.name);
+            let is_spared = matches!(replica.device().run_to_end(sparing).await, Ok(Ok(())));
             if is_spared { Fate::Deleted } else { Fate::Kept }
         }
         other => other,
@@ -135,16 +136,17 @@ pub(super) async fn remove_replica(
     let renamed = replica.with_log(move |log| log.rename_dir(&wanted)).await;
     // The answer only says whether the child existed.
     let _ = supervisor.send(RemoveChild(replica.name.to_string().into())).await;
-    if renamed.is_err() && logs.is_of_another(replica.log_dir(), &replica.name, replica.id.topic_id)
-    {
-        tracing::warn!(partition = %replica.name, "its directory belongs to another topic, and stays");
-        return;
-    }
-    logs.forget(replica.log_dir(), &replica.name);
     let renamed = match renamed {
-        Ok(renamed) => renamed,
-        // A log that cannot be opened goes the same way.
-        Err(_) => logs.set_aside(replica.log_dir(), &replica.name, |_| new_name),
+        Ok(renamed) => {
+            logs.forget(replica.log_dir(), &replica.name);
+            renamed
+        }
+        Err(_) => {
+            let (logs, own) = (logs.clone(), replica.clone());
+            let renaming = move || rename_closed(&logs, &own, new_name);
+            let Ok(Some(renamed)) = replica.device().run_to_end(renaming).await else { return };
+            renamed
+        }
     };
     // The next replica of this name may start.
     drop(ticket);
@@ -157,17 +159,36 @@ pub(super) async fn remove_replica(
             let delay_ms = replica.settings().config.file_delete_delay_ms;
             until_removable(&logs, replica.log_dir(), delay_ms).await;
             // Its view has the segments, and open files keep their room.
+            let device = replica.device().clone();
             drop(replica);
-            drop(crate::blocking::spawn_blocking(move || {
-                if let Err(error) = logs.remove_dir(&path) {
-                    tracing::warn!(path = %path.display(), %error, "a deleted partition's directory stays");
-                }
-            }));
+            // An error means that the node is stopping.
+            let _ = device.run_to_end(move || remove_deleted(&logs, &path)).await;
         }
         // A replica whose disk was replaced has none.
         Err(Error::Io(error)) if error.kind() == ErrorKind::NotFound => {}
         Err(error) => {
             tracing::error!(partition = %replica.name, %error, "a deleted partition cannot be renamed")
         }
+    }
+}
+
+/// Renames the directory of a replica whose log cannot be opened; none if it is not the replica's own.
+fn rename_closed(
+    logs: &LogManager,
+    replica: &Replica,
+    name: String,
+) -> Option<Result<PathBuf, Error>> {
+    if logs.is_of_another(replica.log_dir(), &replica.name, replica.id.topic_id) {
+        tracing::warn!(partition = %replica.name, "its directory belongs to another topic, and stays");
+        return None;
+    }
+    logs.forget(replica.log_dir(), &replica.name);
+    Some(logs.set_aside(replica.log_dir(), &replica.name, |_| name))
+}
+
+/// Removes a directory that was renamed as deleted. Waits for the disk.
+pub(super) fn remove_deleted(logs: &LogManager, path: &Path) {
+    if let Err(error) = logs.remove_dir(path) {
+        tracing::warn!(path = %path.display(), %error, "a deleted partition's directory stays");
     }
 }

@@ -10,6 +10,7 @@ use super::machine::{Altered, Progress, Proposal};
 use super::replica::Replica;
 use crate::error::ErrorCode;
 use crate::log::Log;
+use crate::log::waiters::Watch;
 use crate::metadata::topics::PartitionRegistration;
 use crate::types::{LeaderEpoch, Millis, NodeId, Offset};
 
@@ -22,6 +23,7 @@ impl Replica {
         let was_alone = self.is_alone.swap(is_alone, Ordering::SeqCst);
         self.update_isr(me, partition);
         self.set_leadership(partition.leader, partition.leader == me, partition.leader_epoch);
+        self.shared_view().waiters().changed();
         // Appends may wait for replicas that are gone.
         if !is_alone || !was_alone {
             self.tell_commit();
@@ -59,6 +61,25 @@ impl Replica {
         Ok(proposes)
     }
 
+    /// Whether this leader needs no further report from a follower whose log ends at `log_end`, until the partition
+    /// changes.
+    pub fn is_settled(&self, follower: NodeId, log_end: Offset, now: Millis) -> bool {
+        let (view, limits) = (self.shared_view(), self.settings().replication);
+        let machine = self.machine.lock();
+        // If the actor was not told, the next report does that.
+        machine.is_settled(follower, view.behind_gap(log_end))
+            && (self.commit_due.load(Ordering::SeqCst)
+                || !machine.can_commit(view.log_end_offset(), now, limits))
+    }
+
+    /// Whether another replica in sync has fetched since this time. The fetches that wait report again, so that a
+    /// later call knows more.
+    pub(super) fn hears_others(&self, since: Millis) -> bool {
+        let hears = self.machine.lock().hears_others(since);
+        self.shared_view().waiters().wake_tasks(Watch::LogEnd);
+        hears
+    }
+
     /// Looks for followers that are too far behind. True if the controller should be told of a new in-sync set.
     pub fn check_lag(&self, now: Millis) -> bool {
         let limits = self.settings().replication;
@@ -82,6 +103,7 @@ impl Replica {
     /// Takes over the controller's answer to a proposal. True if the proposal must be sent again.
     pub fn altered(&self, sent: &Proposal, answer: Result<Altered, ErrorCode>) -> bool {
         let again = self.machine.lock().altered(sent, answer);
+        self.shared_view().waiters().changed();
         // Without a replica that lags, the high watermark may move.
         self.tell_commit();
         again

@@ -408,6 +408,13 @@ impl Machine {
         self.isr.contains(&id)
     }
 
+    /// Whether the follower is in sync, has reported `log_end`, and no check waits for its next fetch.
+    pub(super) fn is_settled(&self, id: NodeId, log_end: Offset) -> bool {
+        let follower = self.followers.iter().find(|follower| follower.id == id);
+        self.is_in_sync(id)
+            && follower.is_some_and(|it| it.log_end == log_end && !it.round_trips.is_awaited())
+    }
+
     /// The followers in sync that can serve a consumer at `offset`, the one with most records first. At the end of its
     /// log a follower can, too: that is where most consumers are.
     pub(super) fn in_sync_with(&self, offset: Offset) -> Vec<NodeId> {

@@ -26,13 +26,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler, Message};
-use actix_rt::ArbiterHandle;
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
 use super::configs::opening_max;
-use super::directories::{Fate, make_dirs, remove_replica, set_aside};
+use super::directories::{Fate, make_dirs, remove_deleted, remove_replica, set_aside};
 use super::home::Home;
 use super::mover_actor::Mover;
 use super::name_queue::NameQueue;
@@ -42,6 +41,7 @@ use super::replica::Replica;
 use super::reports::Placed;
 use super::settings::TopicSettings;
 use super::table::PartitionTable;
+use super::writers::Writers;
 use crate::clock::Clock;
 use crate::config::Config;
 use crate::error::Error;
@@ -80,7 +80,7 @@ pub struct ManagerSpec {
     /// The table for look-ups by requests.
     pub table: Arc<PartitionTable>,
     /// The threads for the partitions' actors.
-    pub threads: Arc<[ArbiterHandle]>,
+    pub writers: Writers,
     /// The time.
     pub clock: Clock,
     /// Counts.
@@ -156,11 +156,7 @@ impl PartitionManager {
         }
         let logs = self.spec.logs.clone();
         drop(crate::blocking::spawn_blocking(move || {
-            for path in paths {
-                if let Err(error) = logs.remove_dir(&path) {
-                    tracing::warn!(path = %path.display(), %error, "a deleted partition's directory stays");
-                }
-            }
+            paths.iter().for_each(|path| remove_deleted(&logs, path));
         }));
     }
 
@@ -191,9 +187,9 @@ impl PartitionManager {
             }
         }
         for topic in image.topics.iter() {
-            let same = before.topics.by_id(topic.id).is_some_and(|old| Arc::ptr_eq(old, topic));
-            if !same {
-                self.topic_changed(image, topic);
+            let old = before.topics.by_id(topic.id);
+            if !old.is_some_and(|old| Arc::ptr_eq(old, topic)) {
+                self.topic_changed(image, topic, old);
             }
         }
     }
@@ -278,7 +274,7 @@ impl PartitionManager {
         let offline = self.spec.table.all().into_iter().filter(|replica| replica.is_offline());
         let topics: BTreeSet<_> = offline.map(|replica| replica.id.topic_id).collect();
         for topic in topics.into_iter().filter_map(|id| image.topics.by_id(id)) {
-            self.topic_changed(image, topic);
+            self.topic_changed(image, topic, None);
         }
     }
 
@@ -296,7 +292,8 @@ impl PartitionManager {
         }
     }
 
-    fn topic_changed(&mut self, image: &Image, topic: &Arc<TopicImage>) {
+    /// Applies a topic, except for the working replicas whose partitions are as in `old`.
+    fn topic_changed(&mut self, image: &Image, topic: &TopicImage, old: Option<&Arc<TopicImage>>) {
         let traffic = self.spec.metrics.topics.of(&topic.name);
         let mut settings = None;
         let mut started = Vec::new();
@@ -308,6 +305,11 @@ impl PartitionManager {
                 continue;
             }
             let mut known = self.spec.table.get(&id);
+            if known.as_ref().is_some_and(|replica| !replica.is_offline())
+                && old.is_some_and(|old| old.partitions.is_same(&topic.partitions, id.partition))
+            {
+                continue;
+            }
             if let Some(lost) =
                 known.take_if(|replica| self.is_replaceable(replica, image, registration))
             {
@@ -321,7 +323,8 @@ impl PartitionManager {
                 let settings =
                     settings.get_or_insert_with(|| self.settings_of(image, &topic.name)).clone();
                 let name = TopicPartition::new(&*topic.name, id.partition);
-                let replica = Replica::new(name, id, 0, settings, traffic.clone());
+                let devices = self.spec.logs.devices().clone();
+                let replica = Replica::new(name, id, devices, settings, traffic.clone());
                 self.settle(&replica, image, registration);
                 let replica = Arc::new(replica);
                 started.push(replica.clone());
@@ -405,6 +408,8 @@ impl PartitionManager {
             moving.cancel();
         }
         replica.set_leadership(-1, false, replica.leader_epoch());
+        // Consumers may read from a follower too.
+        replica.shared_view().waiters().wake_all();
         let Some(supervisor) = self.watch.supervisor() else { return };
         let ticket = self.spec.names.lock().join(&replica.name);
         actix_rt::spawn(remove_replica(

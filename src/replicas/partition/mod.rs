@@ -19,6 +19,8 @@
 //! 5. Three actors work on all partitions: [`upkeep_actor`] (retention, syncs, checkpoints; scheduled by `upkeep`),
 //!    [`cleaner_actor`] (`cleaner` picks the logs, `compaction` compacts one), [`mover_actor`] (moves to other log
 //!    directories; [`future_log`] is the copy).
+//! 6. [`writers`] are the threads of each log directory. [`disk_health`] has the replicas of a disk that hangs step
+//!    aside.
 //!
 //! # The life of a replica
 //!
@@ -53,6 +55,10 @@ pub mod table;
 mod actor;
 pub mod append;
 mod collecting;
+pub mod writers;
+
+// Disks that do not answer.
+pub mod disk_health;
 
 // The replica among the others of its partition.
 pub mod damage;

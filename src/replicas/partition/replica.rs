@@ -15,13 +15,16 @@ use tokio::sync::oneshot;
 
 use super::actor::inbox::{Inbox, Notice};
 use super::actor::lifecycle::{Open, Rest};
+use super::actor::relocation::Handover;
 use super::actor::{Exchange, ExchangeWork, PartitionActor, WithLog};
 use super::append::Append;
 use super::damage::Damage;
 use super::machine::Machine;
 use super::settings::ReplicaSettings;
-use crate::error::ErrorCode;
-use crate::log::view::PartitionView;
+use crate::device::Device;
+use crate::error::{Error, ErrorCode};
+use crate::log::view::{FetchData, PartitionView, ReadRange};
+use crate::log::waiters::Waiters;
 use crate::log::{Log, Owner};
 use crate::metrics::{PartitionCounts, TopicCounts};
 use crate::supervision::{Handle, Refused};
@@ -36,6 +39,8 @@ pub struct Replica {
     pub id: TopicIdPartition,
     /// The index of its log directory in `log.dirs`. A move changes it.
     log_dir: AtomicUsize,
+    /// The disks of all log directories.
+    devices: Arc<[Arc<Device>]>,
     /// The leader in the metadata; −1 for none.
     leader: AtomicI32,
     /// The last node that has led, and the first epoch in which it has led since another one did.
@@ -48,6 +53,8 @@ pub struct Replica {
     actor: Handle<PartitionActor>,
     /// The appends that the actor has not taken yet.
     inbox: Inbox,
+    /// The state of an actor that is moving to another thread.
+    pub(super) handover: Mutex<Option<Box<Handover>>>,
     /// The progress of the followers, while this node leads.
     pub(super) machine: Mutex<Machine>,
     /// Whether the partition has no other replica.
@@ -77,7 +84,7 @@ impl Replica {
     pub fn new(
         name: TopicPartition,
         id: TopicIdPartition,
-        log_dir: usize,
+        devices: Arc<[Arc<Device>]>,
         settings: ReplicaSettings,
         traffic: Arc<TopicCounts>,
     ) -> Self {
@@ -85,7 +92,8 @@ impl Replica {
             view: PartitionView::new(name.clone()),
             name,
             id,
-            log_dir: AtomicUsize::new(log_dir),
+            log_dir: AtomicUsize::new(0),
+            devices,
             leader: AtomicI32::new(NONE),
             last_leader: Mutex::new((NONE, NONE)),
             open: AtomicBool::new(false),
@@ -93,6 +101,7 @@ impl Replica {
             traffic: Arc::new(PartitionCounts::new(traffic)),
             actor: Handle::default(),
             inbox: Inbox::default(),
+            handover: Mutex::default(),
             machine: Mutex::default(),
             is_alone: AtomicBool::new(true),
             commit_due: Arc::default(),
@@ -107,7 +116,7 @@ impl Replica {
         }
     }
 
-    /// The index of the partition's thread, out of `threads`. Tasks that write to this partition alone run there too.
+    /// The index of the partition's thread, out of `threads`.
     pub fn thread(&self, threads: usize) -> usize {
         // Neighbouring partitions of a topic get different threads. The result for a partition never changes.
         let hash = self
@@ -130,6 +139,11 @@ impl Replica {
     /// The index of its log directory.
     pub fn log_dir(&self) -> usize {
         self.log_dir.load(Ordering::Acquire)
+    }
+
+    /// The disk of its log directory.
+    pub fn device(&self) -> &Arc<Device> {
+        &self.devices[self.log_dir()]
     }
 
     pub(super) fn set_log_dir(&self, log_dir: usize) {
@@ -163,6 +177,7 @@ impl Replica {
 
     pub(crate) fn set_settings(&self, settings: ReplicaSettings) {
         self.settings.store(Arc::new(settings));
+        self.view.waiters().changed();
     }
 
     /// Takes the replica offline after its log has failed for good.
@@ -193,6 +208,7 @@ impl Replica {
 
     pub(super) fn set_open(&self, open: bool) {
         self.open.store(open, Ordering::Release);
+        self.view.waiters().changed();
     }
 
     /// Whether the published metadata has the partition: `look` is asked until it has. Between the creation of a
@@ -209,6 +225,11 @@ impl Replica {
     /// The view, even if the log is not open.
     pub(super) fn shared_view(&self) -> &Arc<PartitionView> {
         &self.view
+    }
+
+    /// The waiters for its changes, even if the log is not open.
+    pub fn waiters(&self) -> &Arc<Waiters> {
+        self.view.waiters()
     }
 
     /// The topic's settings.
@@ -399,14 +420,25 @@ impl Replica {
     /// As for [`Replica::view`], and `OFFSET_OUT_OF_RANGE`.
     pub async fn read_bytes(&self, from: Offset, max_bytes: usize) -> Result<Bytes, ErrorCode> {
         let view = self.view().await?;
-        let read = view.read(from, max_bytes, true, view.log_end_offset());
-        let found = read.map_err(|error| match error.code() {
-            ErrorCode::CorruptMessage => self.report_damage(from, &error),
-            code => code,
-        })?;
-        found.to_vec().map(Bytes::from).map_err(|error| {
-            tracing::error!(partition = %self.name, %error, "the log cannot be read");
-            ErrorCode::KafkaStorageError
+        let up_to = view.log_end_offset();
+        let read = move || Ok::<_, Error>(view.read(from, max_bytes, true, up_to)?.to_vec()?);
+        let read = self.device().run(read).await?;
+        read.map(Bytes::from).map_err(|error| match &error {
+            Error::Io(_) => {
+                tracing::error!(partition = %self.name, %error, "the log cannot be read");
+                ErrorCode::KafkaStorageError
+            }
+            _ if error.code() == ErrorCode::CorruptMessage => self.report_damage(from, &error),
+            _ => error.code(),
         })
+    }
+
+    /// Has another thread bring records into the page cache: see [`PartitionView::load`].
+    ///
+    /// # Errors
+    /// `KAFKA_STORAGE_ERROR` while the disk is stuck, and those of the read.
+    pub async fn load(&self, range: ReadRange) -> Result<(FetchData, bool), Error> {
+        let view = self.view.clone();
+        self.device().read(move || view.load(range)).await?
     }
 }

@@ -3,13 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use actix_rt::ArbiterHandle;
-
 use super::actor::{LogClosed, MAILBOX, OpenLog, PartitionActor, PartitionSpec};
 use super::directories::{set_aside, start_late};
 use super::manager_actor::PartitionManager;
 use super::mover_actor::Resume;
 use super::replica::Replica;
+use super::writers::Writers;
 use crate::error::{Error, ErrorCode};
 use crate::supervision::{AddChild, Child, Intensity};
 
@@ -37,7 +36,7 @@ impl PartitionManager {
                 metrics: self.spec.metrics.clone(),
                 clock: self.spec.clock.clone(),
             };
-            let child = child(spec, &self.spec.threads);
+            let child = child(spec, &self.spec.writers);
             match ticket {
                 None => supervisor.do_send(AddChild(child)),
                 Some(ticket) => self.late.push(start_late(supervisor.clone(), name, child, ticket)),
@@ -108,13 +107,14 @@ impl PartitionManager {
     }
 }
 
-/// A partition's actor on its thread. The thread depends on the partition alone.
-pub(super) fn child(spec: PartitionSpec, threads: &[ArbiterHandle]) -> Child {
+/// A partition's actor on a thread of its log directory.
+pub(super) fn child(spec: PartitionSpec, writers: &Writers) -> Child {
     let replica = spec.replica.clone();
-    let arbiter = threads[replica.thread(threads.len())].clone();
+    let (writers, hosted) = (writers.clone(), replica.clone());
+    let host = move || writers.host(&hosted);
     let lost = spec.clone();
     let make = move |watch| PartitionActor::new(spec.clone(), watch);
-    Child::on_arbiter(replica.name.to_string(), arbiter, MAILBOX, replica.actor(), make)
+    Child::on(replica.name.to_string(), host, MAILBOX, replica.actor(), make)
         .intensity(Intensity::per_minute(3))
         .on_give_up(move |name| {
             tracing::error!(partition = name, "the partition keeps failing and goes offline");

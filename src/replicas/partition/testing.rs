@@ -14,6 +14,7 @@ use super::opening::Opening;
 use super::replica::Replica;
 use super::settings::ReplicaSettings;
 use super::starting::child;
+use super::writers::Writers;
 use crate::clock::Clock;
 use crate::config::{Config, LogConfig};
 use crate::log::Log;
@@ -45,7 +46,13 @@ pub(super) fn replica_with_id(topic_id: u8, partition: PartitionId) -> Arc<Repli
     let config = config();
     let topic = LogConfig::lenient(&config, &Default::default());
     let settings = ReplicaSettings::new(Arc::new(topic), &config);
-    Arc::new(Replica::new(name, id, 0, settings, Metrics::new().topics.of("t")))
+    Arc::new(Replica::new(
+        name,
+        id,
+        [Arc::default(), Arc::default()].into(),
+        settings,
+        Metrics::new().topics.of("t"),
+    ))
 }
 
 /// The logs of two directories in memory.
@@ -95,7 +102,10 @@ pub(super) async fn running_on(
     let logs = Arc::new(log_manager(files));
     replica.set_leadership(1, true, 0);
     let top = Supervisor::new("partitions", Intensity::per_minute(0), Clock::System)
-        .child(child(spec(&logs, &replica, &Opening::new(2, 2)), &[Arbiter::current()]))
+        .child(child(
+            spec(&logs, &replica, &Opening::new(2, 2)),
+            &Writers::sharing(Arbiter::current()),
+        ))
         .start();
     while !replica.actor().is_up() {
         tokio::time::sleep(Duration::from_millis(1)).await;

@@ -20,6 +20,7 @@ use super::settings::ReplicaSettings;
 use super::starting::child;
 use super::table::PartitionTable;
 use super::testing::*;
+use super::writers::Writers;
 use crate::clock::Clock;
 use crate::config::{Config, LogConfig};
 use crate::error::ErrorCode;
@@ -418,7 +419,8 @@ fn a_log_on_its_way_is_not_compacted() {
             let topic = Arc::new(LogConfig::lenient(&config, &Default::default()));
             replica.set_settings(ReplicaSettings::new(topic, &config));
             table.change(|table| table.insert(replica.clone()));
-            top = top.child(child(spec(&logs, replica, &turns), &[Arbiter::current()]));
+            top = top
+                .child(child(spec(&logs, replica, &turns), &Writers::sharing(Arbiter::current())));
         }
         let _top = top.start();
         for replica in &replicas {
@@ -476,7 +478,7 @@ fn the_last_append_is_synced_in_time_without_further_appends() {
             ..spec(&logs, &replica, &Opening::new(2, 2))
         };
         let _top = Supervisor::new("partitions", Intensity::per_minute(0), Clock::System)
-            .child(child(spec, &[Arbiter::current()]))
+            .child(child(spec, &Writers::sharing(Arbiter::current())))
             .start();
         until(|| replica.actor().is_up()).await;
         let (reply, answer) = oneshot::channel();
@@ -509,7 +511,7 @@ fn logs_of_one_thread_are_closed_together() {
             .on_end(move |end| drop(ended.send(end)));
         let replicas = [0, 1].map(replica_of);
         for replica in &replicas {
-            top = top.child(child(spec(replica), &[thread.handle()]));
+            top = top.child(child(spec(replica), &Writers::sharing(thread.handle())));
         }
         let top = top.start();
         for replica in &replicas {

@@ -3,13 +3,16 @@
 //! A log is only changed by its own actor, and work that waits for the disk runs on the blocking pool. A partition that
 //! fails or does not respond is logged and skipped. The log decides which records are deleted, by its topic's settings.
 //!
-//! There is one round at a time, partition by partition, so that ten thousand logs never use the disk at once. Work
-//! that becomes due during a round is left to the next one. Checkpoints only read the views, and need no round.
+//! There is one round at a time, partition by partition in each log directory, so that ten thousand logs never use a
+//! disk at once. It leaves out a disk that is stuck. Work that becomes due during a round is left to the next one.
+//! Checkpoints only read the views, and need no round.
 //!
 //! A full log directory waits for no interval and no delay: records that were deleted there free their room at once.
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::PathBuf;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +21,7 @@ use actix::{Actor, ActorContext, AsyncContext, Context, Handler};
 use arc_swap::ArcSwap;
 
 use super::actor::syncing::rewrite_unsynced;
+use super::directories::remove_deleted;
 use super::replica::Replica;
 use super::table::PartitionTable;
 use super::upkeep::{Schedule, Task};
@@ -35,6 +39,7 @@ use crate::log::names::Directory;
 use crate::log::retention::Retained;
 use crate::metrics::Metrics;
 use crate::supervision::{DeathWatch, Stop};
+use crate::together::together;
 use crate::types::{Millis, TopicIdPartition};
 
 /// How long a round waits for one partition.
@@ -44,7 +49,7 @@ const SLEEP_MAX_MS: Millis = 60_000;
 /// How often a full log directory gets a round.
 const ROOM_EVERY: Duration = Duration::from_secs(1);
 /// After this many partitions, other tasks on the thread may run.
-const TURN: usize = 64;
+const TURN: usize = 256;
 
 /// The parts of the upkeep.
 #[derive(Clone)]
@@ -71,7 +76,7 @@ pub struct Upkeep {
     /// The times when files of partitions can be removed from the disk.
     removals: BTreeMap<TopicIdPartition, Millis>,
     /// Directories of deleted partitions, and when each was first found.
-    marked: HashMap<PathBuf, Millis>,
+    marked: HashMap<(usize, PathBuf), Millis>,
     /// Whether a round is under way.
     running: bool,
     watch: DeathWatch,
@@ -115,10 +120,24 @@ impl Upkeep {
     }
 
     fn make_room(&mut self, ctx: &mut Context<Self>) {
-        if !self.full_dirs().is_empty() {
+        let full = self.full_dirs();
+        for &at in &full {
+            self.in_background(at, move |logs| logs.dirs()[at].room().is_full());
+        }
+        if !full.is_empty() {
             self.pending.insert(Task::Room);
             self.begin_round(self.spec.clock.now(), ctx);
         }
+    }
+
+    /// Starts work in a log directory, unless its disk is stuck.
+    fn in_background<T: Send + 'static>(
+        &self,
+        log_dir: usize,
+        work: impl FnOnce(&LogManager) -> T + Send + 'static,
+    ) {
+        let (logs, device) = (self.spec.logs.clone(), self.spec.logs.devices()[log_dir].clone());
+        actix_rt::spawn(async move { device.run(move || work(&logs)).await });
     }
 
     fn full_dirs(&self) -> Vec<usize> {
@@ -137,12 +156,13 @@ impl Upkeep {
                 self.spec.logs.forget(log_dir, &replica.name);
             }
         }
-        let logs = self.spec.logs.clone();
-        drop(crate::blocking::spawn_blocking(move || {
-            logs.write_checkpoint(name);
-            // If no log is compacted, deleted logs leave this file only here.
-            logs.write_checkpoint(CLEANER_OFFSETS);
-        }));
+        for log_dir in 0..self.spec.logs.dirs().len() {
+            self.in_background(log_dir, move |logs| {
+                logs.write_checkpoint(log_dir, name);
+                // If no log is compacted, deleted logs leave this file only here.
+                logs.write_checkpoint(log_dir, CLEANER_OFFSETS);
+            });
+        }
     }
 
     /// Begins a round, unless one is under way or no work is due.
@@ -156,37 +176,41 @@ impl Upkeep {
             self.removals.iter().filter(|(_, due)| is_due(due)).map(|(id, _)| *id).collect();
         self.removals.retain(|id, _| !due.contains(id));
         if tasks.contains(&Task::Retention) {
-            self.remove_marked(now);
+            (0..self.spec.logs.dirs().len()).for_each(|log_dir| self.find_marked(log_dir, ctx));
         }
         self.running = true;
         let mut names: Vec<_> = tasks.iter().map(|task| task.name()).collect();
         names.extend((!due.is_empty()).then_some("removal of deleted partitions"));
         self.watch.detail(format!("last: {}", names.join(", ")));
         let full = self.full_dirs();
-        let round = Round { spec: self.spec.clone(), tasks, full, due, removals: Vec::new() };
-        ctx.spawn(wrap_future::<_, Self>(round.run()).map(|removals, upkeep, _| {
+        let round =
+            Round { spec: self.spec.clone(), tasks, full, due, removals: RefCell::default() };
+        ctx.spawn(wrap_future::<_, Self>(Rc::new(round).run()).map(|removals, upkeep, _| {
             upkeep.running = false;
             upkeep.removals.extend(removals);
         }));
     }
 
-    /// Removes directories of deleted partitions that are still there after `file.delete.delay.ms`.
-    fn remove_marked(&mut self, now: Millis) {
-        let Ok(found) = self.spec.logs.discover() else { return };
-        let is_deleted = |kind: &Directory| matches!(kind, Directory::Deleted(_));
-        let found: BTreeSet<PathBuf> =
-            found.into_iter().filter(|one| is_deleted(&one.kind)).map(|one| one.path).collect();
-        self.marked.retain(|path, _| found.contains(path));
+    /// Lists the directories of deleted partitions in one log directory.
+    fn find_marked(&self, log_dir: usize, ctx: &mut Context<Self>) {
+        let (logs, device) = (self.spec.logs.clone(), self.spec.logs.devices()[log_dir].clone());
+        let listing = async move { device.run(move || logs.discover_in(log_dir)).await };
+        ctx.spawn(wrap_future::<_, Self>(listing).map(move |found, upkeep, _| {
+            let Ok(Ok(found)) = found else { return };
+            let deleted = found.into_iter().filter(|one| matches!(one.kind, Directory::Deleted(_)));
+            upkeep.remove_marked(log_dir, deleted.map(|one| one.path).collect());
+        }));
+    }
+
+    /// Removes those that are still there after `file.delete.delay.ms`.
+    fn remove_marked(&mut self, log_dir: usize, found: BTreeSet<PathBuf>) {
+        self.marked.retain(|(at, path), _| *at != log_dir || found.contains(path));
+        let now = self.spec.clock.now();
         let delay_ms = self.spec.config.load().log_segment_delete_delay_ms();
         for path in found {
-            let since = *self.marked.entry(path.clone()).or_insert(now);
+            let since = *self.marked.entry((log_dir, path.clone())).or_insert(now);
             if now.saturating_sub(since) > delay_ms {
-                let logs = self.spec.logs.clone();
-                drop(crate::blocking::spawn_blocking(move || {
-                    if let Err(error) = logs.remove_dir(&path) {
-                        tracing::warn!(path = %path.display(), %error, "a deleted partition's directory stays");
-                    }
-                }));
+                self.in_background(log_dir, move |logs| remove_deleted(logs, &path));
             }
         }
     }
@@ -200,7 +224,7 @@ struct Round {
     full: Vec<usize>,
     /// Partitions with files that can be removed from the disk.
     due: BTreeSet<TopicIdPartition>,
-    removals: Vec<(TopicIdPartition, Millis)>,
+    removals: RefCell<Vec<(TopicIdPartition, Millis)>>,
 }
 
 /// The results of a partition's actor, and the work that is left for other threads.
@@ -213,21 +237,38 @@ struct Turn {
 }
 
 impl Round {
-    async fn run(mut self) -> Vec<(TopicIdPartition, Millis)> {
+    async fn run(self: Rc<Self>) -> Vec<(TopicIdPartition, Millis)> {
         let mut replicas = self.spec.table.all();
+        replicas.retain(|replica| self.may_concern(replica));
         replicas.sort_by(|one, other| one.name.cmp(&other.name));
+        let mut by_dir: BTreeMap<usize, Vec<Arc<Replica>>> = BTreeMap::new();
+        replicas.into_iter().for_each(|one| by_dir.entry(one.log_dir()).or_default().push(one));
+        together(by_dir.values().map(|replicas| self.run_through(replicas))).await;
+        self.removals.take()
+    }
+
+    async fn run_through(self: &Rc<Self>, replicas: &[Arc<Replica>]) {
         for (at, replica) in replicas.iter().enumerate() {
             if at % TURN == TURN - 1 {
                 tokio::task::yield_now().await;
             }
-            if !self.concerns(replica).await {
+            // A log that is not open is only opened if it has records.
+            let is_needed = self.due.contains(&replica.id) || replica.open_view().is_some();
+            if !is_needed && !self.may_have_too_much(replica).await {
                 continue;
             }
-            match tokio::time::timeout(PATIENCE, self.keep(replica)).await {
-                Ok(Ok(())) => {}
+            let (round, own) = (self.clone(), replica.clone());
+            // It runs to its end even if the round does not wait: the log hands out each file for removal once.
+            let keeping = replica.device().unless_stuck(async move {
+                let kept = actix_rt::spawn(async move { round.keep(&own).await }).await;
+                kept.unwrap_or(Err(ErrorCode::UnknownServerError))
+            });
+            match tokio::time::timeout(PATIENCE, keeping).await {
+                // A disk that is stuck has said so.
+                Ok(Ok(Ok(())) | Err(_)) => {}
                 // These rounds come each second, and a log that does not open has said so.
-                Ok(Err(_)) if self.full.contains(&replica.log_dir()) => {}
-                Ok(Err(code)) => {
+                Ok(Ok(Err(_))) if self.full.contains(&replica.log_dir()) => {}
+                Ok(Ok(Err(code))) => {
                     tracing::warn!(partition = %replica.name, %code, "the log is not kept in order");
                 }
                 Err(_) => {
@@ -235,27 +276,21 @@ impl Round {
                 }
             }
         }
-        self.removals
     }
 
-    /// Whether there is work for a partition. A log that is not open is only opened for retention, and only if it has
-    /// records.
-    async fn concerns(&self, replica: &Arc<Replica>) -> bool {
+    /// Whether there may be work for a partition. A log that is not open has only retention.
+    fn may_concern(&self, replica: &Replica) -> bool {
         if replica.is_offline() {
             return false;
         }
-        if self.due.contains(&replica.id) {
+        let needs_room = self.full.contains(&replica.log_dir());
+        if needs_room || self.due.contains(&replica.id) || self.tasks.contains(&Task::Retention) {
             return true;
         }
-        let needs_room = self.full.contains(&replica.log_dir());
-        let Some(view) = replica.open_view() else {
-            let deletes = needs_room || self.tasks.contains(&Task::Retention);
-            return deletes && self.may_have_too_much(replica).await;
-        };
-        let all = [Task::Retention, Task::Producers, Task::Flush];
-        needs_room
-            || all.iter().any(|task| self.tasks.contains(task))
-            || self.tasks.contains(&Task::Sealed) && view.has_unsynced_segments()
+        replica.open_view().is_some_and(|view| {
+            [Task::Producers, Task::Flush].iter().any(|task| self.tasks.contains(task))
+                || self.tasks.contains(&Task::Sealed) && view.has_unsynced_segments()
+        })
     }
 
     async fn may_have_too_much(&self, replica: &Arc<Replica>) -> bool {
@@ -265,14 +300,14 @@ impl Round {
         if !has_limits && config.encryption_key.is_none() {
             return false;
         }
-        let (logs, replica) = (self.spec.logs.clone(), replica.clone());
-        let looked = crate::blocking::spawn_blocking(move || {
-            logs.has_records(replica.log_dir(), &replica.name).unwrap_or(false)
-        });
+        let (logs, own) = (self.spec.logs.clone(), replica.clone());
+        let looked = replica
+            .device()
+            .run(move || logs.has_records(own.log_dir(), &own.name).unwrap_or(false));
         looked.await.unwrap_or(false)
     }
 
-    async fn keep(&mut self, replica: &Arc<Replica>) -> Result<(), ErrorCode> {
+    async fn keep(&self, replica: &Arc<Replica>) -> Result<(), ErrorCode> {
         let (now, tasks) = (self.spec.clock.now(), self.tasks.clone());
         let needs_room = self.full.contains(&replica.log_dir());
         if replica.is_diskless() && tasks.contains(&Task::Retention) {
@@ -288,7 +323,7 @@ impl Round {
             }
         }
         if let Some(due) = turn.next_removal {
-            self.removals.push((replica.id, due));
+            self.removals.borrow_mut().push((replica.id, due));
         }
         if !turn.remove.is_empty() {
             let logs = self.spec.logs.clone();
@@ -304,10 +339,7 @@ impl Round {
         match turn.flush {
             Ok(Some(task)) => {
                 let (metrics, clock) = (self.spec.metrics.clone(), self.spec.clock.clone());
-                // The sync always runs to its end, even if the round does not wait for it: the log must learn about a
-                // failure.
-                let synced = actix_rt::spawn(flush(replica.clone(), task, metrics, clock));
-                synced.await.unwrap_or(Err(ErrorCode::UnknownServerError))
+                flush(replica.clone(), task, metrics, clock).await
             }
             Ok(None) => Ok(()),
             // The next round syncs the files that are written again now.

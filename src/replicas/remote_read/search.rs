@@ -42,8 +42,7 @@ pub async fn first_since(
             continue;
         }
         let local = view.clone();
-        let search = crate::blocking::spawn_blocking(move || local.offset_for_timestamp(timestamp));
-        let found = search.await.map_err(|_| ErrorCode::UnknownServerError)?;
+        let found = replica.device().run(move || local.offset_for_timestamp(timestamp)).await?;
         // Otherwise a segment may have been deleted before it was searched.
         if !replica.is_tiered() || next.max(view.log_start_offset()) >= view.local_start_offset() {
             return match found.map_err(|error| failed(&error))? {

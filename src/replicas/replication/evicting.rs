@@ -4,25 +4,28 @@ use tokio::sync::Semaphore;
 
 use crate::config::Config;
 use crate::log::Log;
+use crate::partition::replica::Replica;
 
 /// The evictions that may run at once. One that finds no room is left out: the next one of its log covers its bytes.
-static RUNNING: Semaphore = Semaphore::const_new(2);
+static RUNNING: Semaphore = Semaphore::const_new(16);
 
-/// The newest bytes of a follower's log that stay in the page cache; none if all stay, as they do for consumers that
-/// read from followers.
+/// The newest bytes of all followers together that stay in the page cache; none if all stay, as they do for consumers
+/// that read from followers.
 pub(super) fn kept_bytes(config: &Config) -> Option<u64> {
     let kept = u64::try_from(config.replica_page_cache_bytes()).ok();
     kept.filter(|_| !config.has_rack_aware_selector())
 }
 
 /// Starts the eviction that is due after an append of `appended` bytes, if any.
-pub(super) fn after_append(log: &Log, appended: usize, kept_bytes: u64) {
+pub(super) fn after_append(replica: &Replica, log: &mut Log, appended: usize, kept_bytes: u64) {
     let Some(eviction) = log.eviction(appended as u64, kept_bytes) else { return };
     let Ok(permit) = RUNNING.try_acquire() else { return };
-    drop(crate::blocking::spawn_blocking(move || {
-        eviction.run();
+    let device = replica.device().clone();
+    tokio::spawn(async move {
+        // A disk that is stuck must not keep the permit.
+        let _ = device.run(move || eviction.run()).await;
         drop(permit);
-    }));
+    });
 }
 
 #[cfg(test)]

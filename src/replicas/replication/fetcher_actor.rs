@@ -8,6 +8,8 @@
 //! All state is in one task, [`Fetching::run`]. An actor that has died starts again with the same partitions, and asks
 //! their logs where they end.
 
+use std::pin::pin;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +18,7 @@ use actix::{Actor, ActorContext, AsyncContext, Context, Handler};
 use arc_swap::ArcSwap;
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinSet};
+use tokio::time::Instant;
 
 use super::damage::{find_damage, take_damage, truncate_damaged};
 use super::link::Link;
@@ -44,6 +47,9 @@ const REPORT_MS: Millis = 1_000;
 
 /// The longest pause of a throttled replica before it looks at the quota again: the rate may have been raised.
 const PAUSE_MAX_MS: Millis = 1_000;
+
+/// How often a fetcher that waits for its logs checks whether their disk is stuck.
+const RECOUNT_MS: Millis = 100;
 
 /// The links of a fetcher to other parts of the node.
 #[derive(Clone)]
@@ -126,7 +132,7 @@ enum Done {
 
 /// The state of a fetcher.
 struct Fetching {
-    spec: FetcherSpec,
+    spec: Rc<FetcherSpec>,
     counts: Arc<FetcherCounts>,
     machine: Machine,
     link: Link,
@@ -150,7 +156,7 @@ impl Fetching {
             working: JoinSet::new(),
             reported: 0,
             log_failures: spec.table.log_failures(),
-            spec,
+            spec: Rc::new(spec),
             counts,
         }
     }
@@ -163,6 +169,8 @@ impl Fetching {
     async fn run(mut self) {
         let mut target = self.spec.target.subscribe();
         target.mark_changed();
+        // A timer for each request would cost a system call. This one only moves forwards when it has fired.
+        let (mut timer, mut timer_at) = (pin!(tokio::time::sleep(Duration::ZERO)), None);
         loop {
             // The sender is in the specification, so the channel is open.
             if target.has_changed().unwrap_or(false) {
@@ -177,10 +185,17 @@ impl Fetching {
             }
             self.begin_work();
             let now = self.now();
+            let recount = self.discount_stuck(now);
             self.link.proceed(&mut self.machine, now);
             self.report(now);
-            let deadlines = [self.machine.deadline(), self.link.deadline(&self.machine)];
+            let deadlines = [self.machine.deadline(), self.link.deadline(&self.machine), recount];
             let deadline = deadlines.into_iter().flatten().min();
+            if let Some(at) = deadline.filter(|at| timer_at.is_none_or(|set| *at < set)) {
+                timer.as_mut().reset(
+                    Instant::now() + Duration::from_millis((at - now).max(0).unsigned_abs()),
+                );
+                timer_at = Some(at);
+            }
             tokio::select! {
                 // The order is fixed, so that a simulation can repeat a run.
                 biased;
@@ -188,6 +203,9 @@ impl Fetching {
                 _ = target.changed() => target.mark_changed(),
                 Some(done) = self.working.join_next(), if !self.working.is_empty() => {
                     self.done(done);
+                    while let Some(done) = self.working.try_join_next() {
+                        self.done(done);
+                    }
                 }
                 step = self.link.step() => {
                     let now = self.now();
@@ -195,9 +213,21 @@ impl Fetching {
                         self.counts.answered();
                     }
                 }
-                () = sleep_until(deadline, now) => self.machine.wake(self.now()),
+                () = &mut timer, if timer_at.is_some() => {
+                    timer_at = None;
+                    self.machine.wake(self.now());
+                }
             }
         }
+    }
+
+    /// Keeps a disk that is stuck from holding up the partitions of other disks. Gives the time of the next call.
+    fn discount_stuck(&mut self, now: Millis) -> Option<Millis> {
+        if self.machine.is_full() {
+            let table = &self.spec.table;
+            self.machine.discount(|id| table.get(id).is_some_and(|one| one.device().is_stuck()));
+        }
+        self.machine.is_full().then_some(now + RECOUNT_MS)
     }
 
     /// Starts the jobs of the machine.
@@ -287,22 +317,19 @@ impl Fetching {
     }
 }
 
-async fn sleep_until(deadline: Option<Millis>, now: Millis) {
-    match deadline {
-        Some(at) => {
-            tokio::time::sleep(Duration::from_millis((at - now).max(0).unsigned_abs())).await;
-        }
-        None => std::future::pending().await,
-    }
-}
-
 /// Does a job in the actor of its partition.
-async fn work(spec: FetcherSpec, counts: Arc<FetcherCounts>, job: Job) -> Done {
+async fn work(spec: Rc<FetcherSpec>, counts: Arc<FetcherCounts>, job: Job) -> Done {
     let Job { id, leader_epoch: epoch, task, errors } = job;
     let Some(replica) = spec.table.get(&id) else {
         let result = Err(Failure::Refused(ErrorCode::UnknownTopicOrPartition));
         return Done::Job { id, epoch, result, pause: 0 };
     };
+    if replica.stays_away() {
+        let result = Err(Failure::Refused(ErrorCode::KafkaStorageError));
+        return Done::Job { id, epoch, result, pause: 0 };
+    }
+    // Records would stay in memory until the disk answers. They are fetched again then.
+    let task = if replica.device().is_stalled() { Task::Locate } else { task };
     let bytes = match &task {
         Task::Append { records, .. } if !records.is_empty() => Some(records.len()),
         // It may come after a pause, and the debt may not be paid yet.
@@ -343,8 +370,8 @@ fn pause_after(spec: &FetcherSpec, replica: &Replica, bytes: usize) -> Millis {
     spec.quota.spend(bytes, rate, spec.clock.monotonic()).min(PAUSE_MAX_MS)
 }
 
-/// Whether a task may take longer than a thread that serves requests should wait: a truncation reads the records that
-/// stay, and `flush.messages` or `flush.ms` may ask for a sync.
+/// Whether a task may take longer than the other partitions of its thread should wait: a truncation reads the records
+/// that stay, and `flush.messages` or `flush.ms` may ask for a sync.
 fn waits_for_disk(task: &Task, settings: &LogSettings) -> bool {
     let writes = match task {
         Task::Append { records, .. } => !records.is_empty(),
@@ -391,7 +418,7 @@ async fn change_log(
         }
         let done = carry_out(&owner, &logs, log, task, leader_epoch, now);
         if let (Ok(_), Some((appended, kept))) = (&done, evicts) {
-            evicting::after_append(log, appended, kept);
+            evicting::after_append(&owner, log, appended, kept);
         }
         done.map_err(|error| {
             let partition = &owner.name;

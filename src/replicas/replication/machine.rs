@@ -18,8 +18,9 @@
 //! - A request asks for the log's own end, as the last job has reported it. After an error the log is asked again.
 //! - Each request carries the epoch of the last record, so that the leader compares both logs before it sends more.
 //! - A partition has one job at a time. The answer to a request is void if the partition has changed since.
-//! - A partition whose log takes long does not hold up the others for more than [`GRACE_MS`].
+//! - A partition whose log takes long holds up the others once, for at most [`GRACE_MS`].
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use imbl::OrdMap;
@@ -38,7 +39,7 @@ pub type Assignment = OrdMap<TopicIdPartition, Followed>;
 /// How long a fetch waits for logs that are still being written to.
 pub(super) const GRACE_MS: Millis = 20;
 
-/// How many logs may be written to when the next request leaves: each of them may hold a whole response in memory.
+/// How many responses may have records on the way to logs when the next request leaves: each stays in memory whole.
 const WRITING_MAX: usize = 16;
 
 /// The first pause of a partition after an error. It doubles with each further one.
@@ -50,13 +51,16 @@ const URGENT_ERRORS_MAX: u32 = 5;
 /// After so many errors in a row, about half a minute, a change of leaders no longer explains them.
 const LASTING_ERRORS: u32 = 35;
 
+/// The number of requests that had left when a partition became busy.
+type Round = u64;
+
 /// The state of a partition, as in the module's picture.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     /// Its log, or the leader, is asked about it.
-    Busy,
+    Busy(Round),
     /// Busy too: records are on their way to its log.
-    Writing,
+    Writing(Round),
     /// The leader and remote storage are asked how it goes on. No request waits for that.
     Moved,
     /// It is part of the next request.
@@ -97,12 +101,17 @@ pub struct Machine {
     astray: Vec<TopicIdPartition>,
     /// The partitions whose next records are in remote storage.
     moved: Vec<Moved>,
-    /// The number of partitions in each of these phases.
+    round: Round,
+    /// The number of partitions that are busy or writing, and of those that have become so in this round.
     busy: usize,
-    writing: usize,
+    awaited: usize,
+    /// The number of partitions that are writing, by round.
+    writing: BTreeMap<Round, usize>,
     ready: usize,
     /// The time of the last answer, or of the first job if there were none: the next fetch waits from then on.
     busy_since: Millis,
+    /// The same for the last round whose request has left without a busy partition.
+    late_since: Millis,
     next_turn: u64,
     /// `replica.fetch.backoff.ms`: the longest pause after an error.
     backoff_ms: Millis,
@@ -119,10 +128,13 @@ impl Machine {
             jobs: Vec::new(),
             astray: Vec::new(),
             moved: Vec::new(),
+            round: 0,
             busy: 0,
-            writing: 0,
+            awaited: 0,
+            writing: BTreeMap::new(),
             ready: 0,
             busy_since: 0,
+            late_since: 0,
             next_turn: 0,
             backoff_ms,
         }
@@ -163,15 +175,26 @@ impl Machine {
     fn enter(&mut self, id: TopicIdPartition, phase: Phase) {
         let Some(partition) = self.partitions.get_mut(&id) else { return };
         match std::mem::replace(&mut partition.phase, phase) {
-            Phase::Busy => self.busy -= 1,
-            Phase::Writing => self.writing -= 1,
+            Phase::Busy(round) => self.end_job(round),
+            Phase::Writing(round) => {
+                self.end_job(round);
+                if let Entry::Occupied(mut count) = self.writing.entry(round) {
+                    *count.get_mut() -= 1;
+                    if *count.get() == 0 {
+                        count.remove();
+                    }
+                }
+            }
             Phase::Ready => self.ready -= 1,
             Phase::Delayed(until) => drop(self.delayed.remove(&(until, id))),
             Phase::Moved | Phase::Outdated => {}
         }
         match phase {
-            Phase::Busy => self.busy += 1,
-            Phase::Writing => self.writing += 1,
+            Phase::Busy(round) => self.begin_job(round),
+            Phase::Writing(round) => {
+                self.begin_job(round);
+                *self.writing.entry(round).or_default() += 1;
+            }
             Phase::Ready => self.ready += 1,
             Phase::Delayed(until) => drop(self.delayed.insert((until, id))),
             Phase::Moved | Phase::Outdated => {}
@@ -179,11 +202,21 @@ impl Machine {
         self.changed.insert(id);
     }
 
-    fn enter_busy(&mut self, id: TopicIdPartition, phase: Phase, now: Millis) {
-        if self.busy + self.writing == 0 {
+    fn begin_job(&mut self, round: Round) {
+        self.busy += 1;
+        self.awaited += usize::from(round == self.round);
+    }
+
+    fn end_job(&mut self, round: Round) {
+        self.busy -= 1;
+        self.awaited -= usize::from(round == self.round);
+    }
+
+    fn enter_busy(&mut self, id: TopicIdPartition, phase: fn(Round) -> Phase, now: Millis) {
+        if self.awaited == 0 {
             self.busy_since = now;
         }
-        self.enter(id, phase);
+        self.enter(id, phase(self.round));
     }
 
     fn hand_out(&mut self, id: TopicIdPartition, task: Task, now: Millis) {
@@ -236,8 +269,25 @@ impl Machine {
 
     /// The time from which on the next request does not wait for busy partitions.
     pub(crate) fn grace_end(&self) -> Option<Millis> {
-        let waits = self.busy + self.writing > 0 && self.ready > 0;
-        (waits && self.writing <= WRITING_MAX).then_some(self.busy_since + GRACE_MS)
+        let waits = self.awaited > 0 && self.ready > 0;
+        (waits && !self.is_full()).then_some(self.busy_since + GRACE_MS)
+    }
+
+    /// Whether so many responses wait for logs that no further one may be fetched.
+    pub(crate) fn is_full(&self) -> bool {
+        self.writing.len() > WRITING_MAX
+    }
+
+    /// Stops counting the records on the way to logs whose disk is stuck. Those get no more, so memory is bounded.
+    pub(crate) fn discount(&mut self, is_stuck: impl Fn(&TopicIdPartition) -> bool) {
+        let stuck = self.partitions.iter().filter_map(|(id, partition)| match partition.phase {
+            Phase::Writing(round) if is_stuck(id) => Some((*id, round)),
+            _ => None,
+        });
+        stuck
+            .collect::<Vec<_>>()
+            .into_iter()
+            .for_each(|(id, round)| self.enter(id, Phase::Busy(round)));
     }
 
     /// Tries the partitions again whose pause is over.
@@ -247,8 +297,13 @@ impl Machine {
         }
     }
 
-    /// How long the next request may wait for records: a partition that is tried again soon is not part of it.
-    pub fn patience_ms(&self, wait_max_ms: Millis, now: Millis) -> Millis {
+    /// How long the next request may wait for records: a partition that is tried again soon is not part of it, and
+    /// neither is a busy one. The longer that has taken, the less likely it ends soon.
+    pub fn patience_ms(&self, mut wait_max_ms: Millis, now: Millis) -> Millis {
+        if self.busy > 0 {
+            let since = if self.awaited > 0 { self.busy_since } else { self.late_since };
+            wait_max_ms = wait_max_ms.min((now - since).max(GRACE_MS));
+        }
         let soon = self.delayed.iter().take_while(|(until, _)| *until < now + wait_max_ms);
         let is_urgent = |id| {
             self.partitions.get(id).is_some_and(|partition| partition.errors <= URGENT_ERRORS_MAX)
@@ -266,11 +321,15 @@ impl Machine {
     /// Whether there is something to fetch, and no reason to wait for more.
     pub(crate) fn may_fetch(&self, now: Millis) -> bool {
         let grace_end = self.grace_end();
-        self.ready > 0 && (self.busy + self.writing == 0 || grace_end.is_some_and(|end| end <= now))
+        self.ready > 0 && !self.is_full() && grace_end.is_none_or(|end| end <= now)
     }
 
     /// The next request.
     pub fn request(&mut self) -> Outline {
+        if std::mem::take(&mut self.awaited) > 0 {
+            self.late_since = self.busy_since;
+        }
+        self.round += 1;
         let changed = std::mem::take(&mut self.changed);
         let mut ids: Vec<_> = match self.session.is_full() {
             true => self.partitions.keys().copied().collect(),
@@ -282,7 +341,7 @@ impl Machine {
             }
         }
         let partitions = &self.partitions;
-        ids.sort_by_key(|id| partitions.get(id).map_or(0, |partition| partition.turn));
+        ids.sort_by_cached_key(|id| partitions.get(id).map_or(0, |partition| partition.turn));
         self.session.next(ids.into_iter().map(|id| {
             let partition = partitions.get(&id).filter(|one| one.phase == Phase::Ready);
             (id, partition.map(Partition::asked))
@@ -454,7 +513,7 @@ impl Machine {
 
 impl Partition {
     const fn is_busy(&self) -> bool {
-        matches!(self.phase, Phase::Busy | Phase::Writing)
+        matches!(self.phase, Phase::Busy(_) | Phase::Writing(_))
     }
 
     fn asked(&self) -> Asked {

@@ -54,7 +54,7 @@ pub struct Session {
 
 impl Session {
     /// Whether the next request must name all partitions.
-    pub(super) const fn is_full(&self) -> bool {
+    pub const fn is_full(&self) -> bool {
         self.epoch == 0
     }
 

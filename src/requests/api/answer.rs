@@ -3,13 +3,13 @@
 //! A `Pending` is not `Send`: it stays on its connection's thread, which saves every handler a lock. Dropping it
 //! abandons the request when the client has gone. Work that was already passed to an actor is still done, as in Kafka.
 
-use std::fs::File;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 
+use crate::log::files::File;
 use crate::wire::codec::ErrorCounts;
 
 /// An answer that may not be ready yet.
@@ -50,7 +50,7 @@ pub enum Part {
 /// `len` bytes of `file` from `position`.
 pub struct FilePiece {
     /// The file, kept open until the piece is sent.
-    pub file: Arc<File>,
+    pub file: Arc<dyn File>,
     /// Where the piece begins, in bytes.
     pub position: u64,
     /// How long it is, in bytes.

@@ -83,8 +83,8 @@ pub struct Session {
     pub client_id: OnceLock<Arc<str>>,
     /// Set while the client is over a quota: nothing is read from the connection.
     pub mute: Mute,
-    /// Whether the last request was too large to be started within one time slice. The next request waits until it is
-    /// answered.
+    /// Whether the last request was too large to be started within one time slice. The next request waits until all
+    /// its batches are with their partitions.
     pub is_long: AtomicBool,
     /// The bytes of the last request that wait for a shared object. They count for `diskless.buffer.bytes`, and no
     /// longer for the memory of requests.

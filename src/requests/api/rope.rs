@@ -19,7 +19,7 @@ use crate::wire::message::{Message, Request};
 pub(super) const COPY_BYTES_MAX: usize = 16 * 1024;
 /// The limit for copied bytes in one response. Otherwise a client could fetch ten thousand partitions, read nothing,
 /// and keep all the copies in memory.
-const COPIED_BYTES_MAX: usize = 1 << 20;
+pub(super) const COPIED_BYTES_MAX: usize = 1 << 20;
 
 /// The pieces of a frame. The last is still being written.
 pub(super) struct Rope {
@@ -36,7 +36,7 @@ pub(super) struct Rope {
 
 /// The records of one slice.
 pub(super) enum Loaded {
-    Copied(Vec<u8>),
+    Copied(Bytes),
     Shared(Bytes),
     File(FilePiece),
 }
@@ -44,8 +44,7 @@ pub(super) enum Loaded {
 impl Loaded {
     const fn len(&self) -> usize {
         match self {
-            Self::Copied(bytes) => bytes.len(),
-            Self::Shared(bytes) => bytes.len(),
+            Self::Copied(bytes) | Self::Shared(bytes) => bytes.len(),
             Self::File(piece) => piece.len,
         }
     }
@@ -123,16 +122,19 @@ impl Rope {
 
 /// Reads a small slice. A large one is sent from its file.
 fn load(slice: &RecordsSlice, copied_bytes: &mut usize) -> io::Result<Loaded> {
-    if let Some(bytes) = slice.bytes() {
+    let is_large = slice.len > COPY_BYTES_MAX || *copied_bytes + slice.len > COPIED_BYTES_MAX;
+    if let Some(bytes) = slice.bytes().filter(|_| is_large) {
         return Ok(Loaded::Shared(bytes.clone()));
     }
-    let is_large = slice.len > COPY_BYTES_MAX || *copied_bytes + slice.len > COPIED_BYTES_MAX;
-    if let Some(file) = slice.file().and_then(|file| file.as_std()).filter(|_| is_large) {
+    if let Some(file) = slice.file().filter(|file| is_large && file.as_std().is_some()) {
         let file = file.clone();
         return Ok(Loaded::File(FilePiece { file, position: slice.position, len: slice.len }));
     }
+    *copied_bytes += slice.len;
+    if let Some(bytes) = slice.bytes() {
+        return Ok(Loaded::Copied(bytes.clone()));
+    }
     let mut bytes = Vec::with_capacity(slice.len);
     slice.read_into(&mut bytes)?;
-    *copied_bytes += slice.len;
-    Ok(Loaded::Copied(bytes))
+    Ok(Loaded::Copied(bytes.into()))
 }

@@ -52,9 +52,13 @@ impl Meter {
     /// The thread stops, or the request waits.
     pub(super) fn leave(&self) {
         if let Some(entered) = self.entered.lock().take() {
-            let spent = u64::try_from(entered.elapsed().as_nanos()).unwrap_or(0);
-            self.spent_ns.fetch_add(spent, Ordering::Relaxed);
+            self.add(entered.elapsed());
         }
+    }
+
+    /// Adds the time that a thread has worked on the request.
+    pub(super) fn add(&self, spent: Duration) {
+        self.spent_ns.fetch_add(u64::try_from(spent.as_nanos()).unwrap_or(0), Ordering::Relaxed);
     }
 
     /// The time so far as a percentage of one second.

@@ -2,16 +2,36 @@
 //! tools get them with DescribeLogDirs and DescribeQuorum ([`crate::client::troubles`]).
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use super::context::Context;
-use crate::client::troubles::{has_failed, no_room};
+use crate::client::troubles::{does_not_answer, has_failed, no_room};
+use crate::device::Health;
 use crate::group::request::GroupRequest;
 use crate::log::log_dir::LogDir;
 use crate::remote_log::SYSTEM_IS_OFF;
+use crate::together::together;
 use crate::types::{OFFSETS_TOPIC, SHARE_TOPIC, TRANSACTION_TOPIC};
 
 /// How many partitions a trouble names.
 const NAMED_MAX: usize = 3;
+
+/// How long a disk may take to say how much room it has.
+const LOOK_MAX: Duration = Duration::from_millis(500);
+
+/// Finds out which directories are full, before the troubles are asked for.
+pub async fn look_for_room(context: &Context) {
+    let Some(logs) = &context.logs else { return };
+    let working = logs.dirs().iter().enumerate().filter(|(_, dir)| !dir.is_offline());
+    let looks = working.map(|(at, dir)| {
+        let logs = logs.clone();
+        tokio::time::timeout(
+            LOOK_MAX,
+            dir.device().run(move || logs.dirs()[at].room().look_whether_full()),
+        )
+    });
+    together(looks).await;
+}
 
 /// All troubles of the node.
 pub fn all(context: &Context) -> Vec<String> {
@@ -43,6 +63,9 @@ fn of_tiered_storage(context: &Context) -> Vec<String> {
 fn find(context: &Context, is_wanted: impl Fn(&LogDir) -> bool) -> Vec<String> {
     let dirs = context.logs.iter().flat_map(|logs| logs.dirs()).filter(|dir| is_wanted(dir));
     let mut troubles: Vec<_> = dirs.filter_map(of_directory).collect();
+    let working = context.logs.iter().flat_map(|logs| logs.dirs()).filter(|dir| !dir.is_offline());
+    let hung = working.filter(|dir| dir.device().health() != Health::Healthy);
+    troubles.extend(hung.map(|dir| does_not_answer(&dir.path().display().to_string())));
     troubles.extend(of_leaders(context));
     troubles.extend(of_coordinators(context));
     troubles
@@ -52,7 +75,7 @@ fn of_directory(dir: &LogDir) -> Option<String> {
     let path = dir.path().display().to_string();
     match dir.is_offline() {
         true => Some(has_failed(&path)),
-        false => dir.room().look_whether_full().then(|| no_room(&path)),
+        false => dir.room().was_full().then(|| no_room(&path)),
     }
 }
 

@@ -56,6 +56,8 @@ pub struct LifecycleSpec {
     pub lost: watch::Sender<Option<String>>,
     /// The log directories that have failed so far.
     pub failed_dirs: Arc<dyn Fn() -> Vec<Uuid> + Send + Sync>,
+    /// Whether the disk of the metadata log hangs. Then the broker learns of no decision, and asks to be fenced.
+    pub metadata_disk_hangs: Arc<dyn Fn() -> bool + Send + Sync>,
     /// The log directories that take no new partitions.
     pub cordoned_dirs: CordonedDirs,
     /// The report for the healer that the next heartbeat takes along.
@@ -154,7 +156,7 @@ impl LifecycleActor {
                     broker_id: self.spec.node_id,
                     broker_epoch: epoch,
                     current_metadata_offset: metadata_offset,
-                    want_fence,
+                    want_fence: want_fence || (self.spec.metadata_disk_hangs)(),
                     want_shut_down,
                     offline_log_dirs: offline_dirs,
                     cordoned_log_dirs: cordoned_dirs,

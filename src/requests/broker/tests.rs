@@ -143,6 +143,7 @@ async fn spec(controller: &Arc<Controller>, clock: &Clock) -> LifecycleSpec {
     quorum.elect(2, &address);
     LifecycleSpec {
         node_id: 1,
+        metadata_disk_hangs: Arc::new(|| false),
         settings: Settings {
             heartbeat_interval_ms: 10,
             session_timeout_ms: 40,

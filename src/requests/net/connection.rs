@@ -104,6 +104,10 @@ struct InFlight {
     answer: Measured,
     /// Whether the next request must wait for this answer.
     barrier: bool,
+    /// Whether the next request must wait until this one has passed all its batches on ([`Session::is_long`]).
+    is_starting: bool,
+    /// The answer, if it was ready before its turn.
+    early: Option<Box<Answer>>,
     /// The size of the request.
     bytes: usize,
     /// The part of it that counts for the memory of requests.
@@ -285,13 +289,17 @@ impl Connection {
 
     /// Queues the answers that are ready, in order. True if there were any.
     fn poll_answers(&mut self, moment: &mut Moment, cx: &mut Context<'_>) -> bool {
-        let mut progress = false;
+        let mut progress = self.poll_starting(moment, cx);
         while let Some(front) = self.in_flight.front_mut() {
             if !progress {
                 // Answers that are ready together were probably completed by the same write.
                 *moment = Moment::default();
             }
-            let polled = front.answer.poll(cx, &self.context.metrics, moment);
+            let polled = match front.early.take() {
+                Some(answer) => Poll::Ready(*answer),
+                None if front.is_starting => Poll::Pending,
+                None => front.answer.poll(cx, &self.context.metrics, moment),
+            };
             let Poll::Ready(answer) = polled else { break };
             let slot = front.answer.slot();
             // Only the first may be sent. A later one that is ready keeps its place.
@@ -316,6 +324,19 @@ impl Connection {
         progress
     }
 
+    /// Lets the last request go on starting, even behind others. True if it has finished that.
+    fn poll_starting(&mut self, moment: &mut Moment, cx: &mut Context<'_>) -> bool {
+        let Some(last) = self.in_flight.back_mut().filter(|last| last.is_starting) else {
+            return false;
+        };
+        *moment = Moment::default();
+        if let Poll::Ready(answer) = last.answer.poll(cx, &self.context.metrics, moment) {
+            last.early = Some(Box::new(answer));
+        }
+        last.is_starting = last.early.is_none() && self.session.is_long.load(Ordering::Relaxed);
+        !last.is_starting
+    }
+
     fn give(&mut self, answer: Answer, slot: ApiSlot, moment: &mut Moment) -> Result<(), Closed> {
         let is_last = matches!(answer, Answer::Last(_) | Answer::Close);
         if let Answer::Frame(outgoing) | Answer::Last(outgoing) = answer {
@@ -331,7 +352,7 @@ impl Connection {
             && self.in_flight_bytes < IN_FLIGHT_BYTES_MAX
             && self.output.queued_bytes() < OUTPUT_BYTES_MAX
             && !self.session.mute.is_on()
-            && self.in_flight.back().is_none_or(|last| !last.barrier)
+            && self.in_flight.back().is_none_or(|last| !last.barrier && !last.is_starting)
     }
 
     /// Whether the next frame must wait, because earlier requests are not answered, or their answers not read.
@@ -409,9 +430,16 @@ impl Connection {
                 return self.give(answer, slot, moment);
             }
         }
-        let barrier = !is_pipelined || self.session.is_long.load(Ordering::Relaxed);
+        let (barrier, is_starting) = (!is_pipelined, self.session.is_long.load(Ordering::Relaxed));
         let charged = bytes.saturating_sub(self.session.collected.load(Ordering::Relaxed));
-        self.in_flight.push_back(InFlight { answer, barrier, bytes, charged });
+        self.in_flight.push_back(InFlight {
+            answer,
+            barrier,
+            is_starting,
+            early: None,
+            bytes,
+            charged,
+        });
         self.in_flight_bytes += bytes;
         self.charged_bytes += charged;
         Ok(())

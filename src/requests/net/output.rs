@@ -7,7 +7,6 @@
 //! length says, and the connection must end, because the client would misread the rest of the stream.
 
 use std::collections::VecDeque;
-use std::fs::File;
 use std::io;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -15,14 +14,15 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf, BytesMut};
 use tokio::io::AsyncWrite;
 
-use super::sendfile::{self, SendFile, Sent};
+use super::sendfile::{self, Residence, SendFile, Sent};
 use crate::api::answer::{FilePiece, Outgoing, Part};
+use crate::log::files::File;
 use crate::transport::Stream;
 
 enum Chunk {
     Bytes(BytesMut),
     Shared(bytes::Bytes),
-    File { file: Arc<File>, position: u64, left: usize },
+    File { file: Arc<dyn File>, position: u64, left: usize },
 }
 
 /// A queue of bytes and file pieces, sent in order.
@@ -34,6 +34,8 @@ pub(crate) struct Output {
     queued_bytes: usize,
     /// Whether a TLS session may hold bytes that the socket has not taken.
     is_held_back: bool,
+    /// Whether the pieces of files are still in the page cache.
+    residence: Residence,
 }
 
 impl Output {
@@ -54,6 +56,7 @@ impl Output {
                 Part::Bytes(bytes) => self.push_bytes(bytes),
                 Part::Shared(bytes) => self.push_chunk(bytes.len(), Chunk::Shared(bytes)),
                 Part::File(FilePiece { file, position, len }) => {
+                    self.residence.queued();
                     self.push_chunk(len, Chunk::File { file, position, left: len });
                 }
             }
@@ -103,11 +106,12 @@ impl Output {
                     ready!(std::pin::Pin::new(&mut *stream).poll_write(cx, bytes))?
                 }
                 Chunk::File { file, position, left } => {
+                    ready!(self.residence.poll_cached(file, *position, *left, cx))?;
                     let step = match stream.as_tcp() {
                         Some(socket) => ready!(sendfile::poll_send(
-                            socket, file, *position, *left, cx, sendfile
+                            socket, &**file, *position, *left, cx, sendfile
                         ))?,
-                        None => sendfile::read(file, *position, *left)?,
+                        None => sendfile::read(&**file, *position, *left)?,
                     };
                     match step {
                         Sent::Bytes(sent) => sent,
@@ -127,6 +131,7 @@ impl Output {
             self.sent(sent);
             self.is_held_back = matches!(stream, Stream::Tls(_));
         }
+        self.residence = Residence::default();
         if self.is_held_back {
             ready!(std::pin::Pin::new(stream).poll_flush(cx))?;
             self.is_held_back = false;
@@ -159,16 +164,18 @@ impl Output {
 
 #[cfg(test)]
 mod tests {
-    use std::io::{Read, Write};
+    use std::io::Read;
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     use super::*;
+    use crate::log::files::Files;
+    use crate::log::files::disk::Disk;
 
     /// Sends an answer of bytes and pieces of files, and returns what the peer receives.
     async fn received(sendfile: SendFile) -> String {
-        let mut file = tempfile::tempfile().expect("a file");
-        file.write_all(b"0123456789").expect("written");
-        let file = Arc::new(file);
+        let dir = tempfile::tempdir().expect("a directory");
+        let file = Disk.create(&dir.path().join("records")).expect("a file");
+        file.write_at(b"0123456789", 0).expect("written");
         let piece = |position, len| Part::File(FilePiece { file: file.clone(), position, len });
         let mut output = Output::default();
         let nothing = || Part::Bytes(BytesMut::new());

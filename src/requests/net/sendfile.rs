@@ -7,20 +7,30 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd};
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::MetadataExt;
+use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use bytes::BytesMut;
 use parking_lot::Mutex;
 use rustix::io::Errno;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+
+use crate::log::files::{self, page_cache};
 
 /// The most that one `sendfile` is asked to move, so that one connection does not hold the thread.
 const SENDFILE_BYTES_MAX: usize = 1 << 20;
-/// The most that is read at once instead.
-const READ_BYTES_MAX: usize = 256 << 10;
+/// The most that is read at once instead: a TLS session takes so much, and it stays in the processor's cache.
+const READ_BYTES_MAX: usize = 64 << 10;
+
+/// For so long after a fetch has found records in the page cache, they count as being there.
+const RESIDENT_FOR: Duration = Duration::from_secs(1);
 
 /// The system call, or what a test puts in its place: sends up to so many bytes of a file from a position.
 pub(super) type SendFile = fn(&TcpStream, &File, u64, usize) -> io::Result<usize>;
@@ -38,19 +48,58 @@ pub(super) enum Sent {
     Read(BytesMut),
 }
 
+/// Keeps a connection whose client reads slowly from waiting for the disk: its records may have left the page cache
+/// since the fetch.
+#[derive(Default)]
+pub(super) struct Residence {
+    /// When the oldest piece of a file was queued.
+    since: Option<Instant>,
+    loading: Option<JoinHandle<io::Result<bool>>>,
+}
+
+impl Residence {
+    /// A piece of a file is queued.
+    pub(super) fn queued(&mut self) {
+        self.since.get_or_insert_with(Instant::now);
+    }
+
+    /// Ready when the next step of [`poll_send`] or [`read`] finds its bytes in the page cache.
+    pub(super) fn poll_cached(
+        &mut self,
+        file: &Arc<dyn files::File>,
+        position: u64,
+        left: usize,
+        cx: &mut Context<'_>,
+    ) -> Poll<io::Result<()>> {
+        let len = left.min(SENDFILE_BYTES_MAX);
+        let is_recent = self.since.is_none_or(|since| since.elapsed() < RESIDENT_FOR);
+        if self.loading.is_none() && (is_recent || page_cache::is_cached(&**file, position, len)) {
+            return Poll::Ready(Ok(()));
+        }
+        let loading = self.loading.get_or_insert_with(|| {
+            let file = file.clone();
+            crate::blocking::spawn_blocking(move || page_cache::load(&*file, position, len))
+        });
+        let loaded = ready!(Pin::new(loading).poll(cx));
+        self.loading = None;
+        Poll::Ready(loaded?.map(drop))
+    }
+}
+
 /// Sends a part of `left` bytes of `file` from `position`, or reads it.
 pub(super) fn poll_send(
     stream: &TcpStream,
-    file: &File,
+    records: &dyn files::File,
     position: u64,
     left: usize,
     cx: &mut Context<'_>,
     sendfile: SendFile,
 ) -> Poll<io::Result<Sent>> {
+    let Some(file) = records.as_std() else { return Poll::Ready(read(records, position, left)) };
     loop {
         ready!(stream.poll_write_ready(cx))?;
         if IS_EVER_REFUSED.load(Ordering::Relaxed) && is_without_sendfile(file) {
-            return Poll::Ready(read(file, position, left));
+            return Poll::Ready(read(records, position, left));
         }
         let count = left.min(SENDFILE_BYTES_MAX);
         match stream.try_io(Interest::WRITABLE, || sendfile(stream, file, position, count)) {
@@ -60,7 +109,7 @@ pub(super) fn poll_send(
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
             Err(error) if is_refusal(&error) => {
                 remember(file, &error);
-                return Poll::Ready(read(file, position, left));
+                return Poll::Ready(read(records, position, left));
             }
             Err(error) => return Poll::Ready(Err(error)),
         }
@@ -101,14 +150,9 @@ fn remember(file: &File, error: &io::Error) {
 }
 
 /// Reads a part of `left` bytes of `file` from `position`.
-pub(super) fn read(file: &File, position: u64, left: usize) -> io::Result<Sent> {
+pub(super) fn read(file: &dyn files::File, position: u64, left: usize) -> io::Result<Sent> {
     let mut bytes = BytesMut::zeroed(left.min(READ_BYTES_MAX));
-    let read = loop {
-        match file.read_at(&mut bytes, position) {
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            other => break other?,
-        }
-    };
+    let read = file.read_at(&mut bytes, position)?;
     if read == 0 {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }

@@ -183,6 +183,8 @@ accessors! {
     pub queued_max_request_bytes: i64 = "queued.max.request.bytes";
     pub request_timeout_ms: i32 = "request.timeout.ms";
     pub num_network_threads: i32 = "num.network.threads";
+    pub serving_threads: i32 = "serving.threads";
+    pub log_dir_response_timeout_ms: i32 = "log.dir.response.timeout.ms";
     pub num_io_threads: i32 = "num.io.threads";
     pub num_replica_fetchers: i32 = "num.replica.fetchers";
     pub num_replica_alter_log_dirs_threads: maybe_i32 = "num.replica.alter.log.dirs.threads";

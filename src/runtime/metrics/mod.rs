@@ -34,7 +34,7 @@ use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::RwLock;
 
@@ -165,6 +165,8 @@ pub struct Metrics {
     pub unclean_elections: AtomicU64,
     /// Leaders that were elected as eligible leader replicas (KIP-966), since the start of this node.
     pub eligible_elections: AtomicU64,
+    /// How often fetches have looked at a partition.
+    pub fetched_partitions: AtomicU64,
     /// How often the metadata log could not be applied.
     pub metadata_errors: AtomicU64,
     collectors: RwLock<Vec<Arc<Collect>>>,
@@ -197,6 +199,11 @@ impl Metrics {
     fn counted(&self, now: Millis) -> Page {
         let Page { mut families, mut tables } = self.topics.page();
         tables.push(self.replication.lags());
+        families.push(Family::counter(
+            "vltava_fetch_partition_reads_total",
+            "How often fetches have looked at a partition. Idle partitions of a session count once in five seconds.",
+            self.fetched_partitions.load(Ordering::Relaxed) as f64,
+        ));
         families.extend(self.requests.families(now));
         families.extend(self.authentication.families());
         families.extend(self.software.families());

@@ -9,6 +9,7 @@ use actix::{Actor, Addr, Context, Handler, Message, Recipient};
 use actix_rt::ArbiterHandle;
 
 use super::handle::{DeathWatch, Handle};
+use crate::device::Device;
 
 /// The reaction of a supervisor to the death of a child.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,6 +45,15 @@ pub struct Stop;
 
 impl Message for Stop {
     type Result = ();
+}
+
+/// The place where a child runs.
+#[derive(Clone, Debug, Default)]
+pub struct Host {
+    /// Its thread; none for the supervisor's own.
+    pub thread: Option<ArbiterHandle>,
+    /// The disk that it may wait for there.
+    pub device: Option<Arc<Device>>,
 }
 
 /// A running child, without its type.
@@ -93,7 +103,7 @@ impl Child {
     where
         A: Actor<Context = Context<A>> + Handler<Stop>,
     {
-        Self::on(name, None, mailbox, handle, make)
+        Self::on(name, Host::default, mailbox, handle, make)
     }
 
     /// The same, on the thread of `arbiter`; the factory runs there too.
@@ -107,12 +117,14 @@ impl Child {
     where
         A: Actor<Context = Context<A>> + Handler<Stop>,
     {
-        Self::on(name, Some(arbiter), mailbox, handle, make)
+        let host = move || Host { thread: Some(arbiter.clone()), device: None };
+        Self::on(name, host, mailbox, handle, make)
     }
 
-    fn on<A>(
+    /// The same, at the place that `host` gives for each start.
+    pub fn on<A>(
         name: impl Into<Arc<str>>,
-        arbiter: Option<ArbiterHandle>,
+        host: impl Fn() -> Host + Send + Sync + 'static,
         mailbox: usize,
         handle: &Handle<A>,
         make: impl Fn(DeathWatch) -> A + Send + Sync + 'static,
@@ -124,7 +136,7 @@ impl Child {
         let (starting, clearing) = (handle.clone(), handle.clone());
         let start = move |watch| {
             let make = Arc::clone(&make);
-            let addr = launch(arbiter.as_ref(), mailbox, move || make(watch));
+            let addr = launch(host(), mailbox, move || make(watch));
             starting.set(Some(addr.clone()));
             Life { stop: addr.recipient() }
         };
@@ -177,10 +189,9 @@ impl Child {
     }
 }
 
-/// Starts an actor on the thread of `arbiter`, or else on this one. A panic in `make` kills the new actor, not the
-/// caller.
+/// Starts an actor. A panic in `make` kills the new actor, not the caller.
 fn launch<A>(
-    arbiter: Option<&ArbiterHandle>,
+    Host { thread, device }: Host,
     mailbox: usize,
     make: impl FnOnce() -> A + Send + 'static,
 ) -> Addr<A>
@@ -189,10 +200,13 @@ where
 {
     let (sender, receiver) = channel(mailbox);
     let run = move || {
-        let context = Context::with_receiver(receiver);
-        actix_rt::spawn(context.into_future(make()));
+        let actor = Context::with_receiver(receiver).into_future(make());
+        match device {
+            Some(device) => actix_rt::spawn(device.pace(Box::new(actor))),
+            None => actix_rt::spawn(actor),
+        };
     };
-    match arbiter {
+    match thread {
         // An arbiter that has ended drops the closure and with it the watch, which reports a death like any other.
         Some(arbiter) => drop(arbiter.spawn_fn(run)),
         None => drop(actix_rt::spawn(async move { run() })),

@@ -167,6 +167,8 @@ pub struct DeathWatch {
     pub(super) status: StatusTree,
     /// Whether the actor has reported its end as a failure.
     pub(super) failed: bool,
+    /// Whether the actor ends only to go on elsewhere.
+    pub(super) moves: bool,
 }
 
 impl DeathWatch {
@@ -178,6 +180,7 @@ impl DeathWatch {
             parent: None,
             status: StatusTree::new("unsupervised", Clock::System),
             failed: false,
+            moves: false,
         }
     }
 
@@ -189,6 +192,11 @@ impl DeathWatch {
     /// Reports the coming stop as a failure, like a panic.
     pub fn fail(&mut self) {
         self.failed = true;
+    }
+
+    /// Reports the coming stop as a move to another thread: the actor starts again, and that counts as no restart.
+    pub fn move_on(&mut self) {
+        self.moves = true;
     }
 
     /// Sets the line that the status of this actor shows.
@@ -208,7 +216,8 @@ impl Drop for DeathWatch {
         let failed = self.failed || std::thread::panicking();
         if let Some(parent) = self.parent.take() {
             // The mailbox has room for it: there are at most as many death notices as children.
-            parent.do_send(ChildDown { child: self.child, life: self.life, failed });
+            let moves = self.moves && !failed;
+            parent.do_send(ChildDown { child: self.child, life: self.life, failed, moves });
         }
     }
 }

@@ -50,7 +50,7 @@ mod supervisor;
 #[cfg(test)]
 mod tests;
 
-pub use child::{Child, Intensity, Restart, Stop};
+pub use child::{Child, Host, Intensity, Restart, Stop};
 pub use handle::{DeathWatch, Down, Handle, Port, Refused};
 pub use status::{State, Status, StatusTree};
 pub use supervisor::{AddChild, End, NotAdded, RemoveChild, Settle, Supervisor};

@@ -70,6 +70,7 @@ pub(super) struct ChildDown {
     pub(super) child: u64,
     pub(super) life: u64,
     pub(super) failed: bool,
+    pub(super) moves: bool,
 }
 
 impl Message for ChildDown {
@@ -208,6 +209,7 @@ impl Supervisor {
             parent: Some(ctx.address()),
             status: slot.status.clone(),
             failed: false,
+            moves: false,
         };
         slot.stop = Some((slot.spec.start)(watch));
     }
@@ -387,6 +389,7 @@ impl Handler<ChildDown> for Supervisor {
         match state {
             State::Stopping => self.gone(down.child, ctx),
             State::Running if self.ending.is_some() => self.gone(down.child, ctx),
+            State::Running if down.moves => self.start(down.child, ctx),
             State::Running => self.died(down.child, down.failed, ctx),
             State::Stopped | State::Offline => {}
         }

@@ -1,5 +1,6 @@
 //! A node as a part of another program: a test or a simulation starts it in surroundings of its own, and looks inside.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use tokio::sync::oneshot;
 use super::parts::{Environment, NodeParts};
 use super::{shut_down, tree};
 use crate::config::Config;
+use crate::device::{Fault, Health};
 use crate::error::Error;
 use crate::metadata::Image;
 use crate::partition::table::PartitionTable;
@@ -69,6 +71,7 @@ impl Node {
 
     /// Takes it down without order, for a node whose files are gone already.
     pub async fn abandon(self) {
+        self.end_disk_faults();
         self.root.do_send(Stop);
         // A node without files need not find an end.
         if let Some(end) = self.end {
@@ -89,6 +92,22 @@ impl Node {
     /// Whether one of its log directories has failed.
     pub fn has_offline_directory(&self) -> bool {
         self.parts.logs.dirs().iter().any(|dir| dir.is_offline())
+    }
+
+    /// Gives the disk of a directory a fault.
+    pub fn set_disk_fault(&self, dir: &Path, fault: Fault) {
+        let logs = &self.parts.logs;
+        logs.find_dir(dir).into_iter().for_each(|at| logs.devices()[at].set_fault(Some(fault)));
+    }
+
+    /// Ends those faults.
+    pub fn end_disk_faults(&self) {
+        self.parts.logs.devices().iter().for_each(|device| device.set_fault(None));
+    }
+
+    /// Whether it has found that one of its disks hangs, and does not trust it yet.
+    pub fn has_hung_disk(&self) -> bool {
+        self.parts.logs.devices().iter().any(|device| device.health() != Health::Healthy)
     }
 
     /// The metadata that it has published.

@@ -2,8 +2,8 @@
 //! should.
 //!
 //! Each is a list of causes, and all is well if it is empty. The first question is for those that restart a node which
-//! hangs, the second for those that send clients to it, or restart one node after the other. So a full disk
-//! is a cause for the second alone: a restart would not make room.
+//! hangs, the second for those that send clients to it, or restart one node after the other. So a disk that is
+//! full or hangs is a cause for the second alone: a restart would not help.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,7 +29,13 @@ pub(super) fn checks(parts: &Arc<NodeParts>) -> Checks {
     let (threads, parts) = (parts.threads.clone(), parts.clone());
     Checks {
         works: Arc::new(move || Box::pin(stuck(threads.clone()))),
-        is_ready: Arc::new(move || Box::pin(std::future::ready(unready(&parts)))),
+        is_ready: Arc::new(move || {
+            let parts = parts.clone();
+            Box::pin(async move {
+                troubles::look_for_room(&parts.context).await;
+                unready(&parts)
+            })
+        }),
     }
 }
 

@@ -94,6 +94,9 @@ fn report(parts: &NodeParts, before: &Known, window_ms: Millis) -> Known {
             None => readings.size.filter(|(_, at)| now - at < AT_REST_MS),
         };
         readings.size = size.or_else(|| {
+            if replica.device().is_stuck() {
+                return readings.size;
+            }
             Some((parts.logs.size_at_rest(replica.log_dir(), &replica.name).ok()?, now))
         });
         let (bytes_in, bytes_out) = match replica.traffic().bytes_in_and_out() {
@@ -124,7 +127,7 @@ fn fullest(parts: &NodeParts) -> Option<(usize, u64, u64)> {
     }
     let (own, mut volumes) = (parts.config.log_dirs(), Vec::new());
     for (index, dir) in parts.logs.dirs().iter().enumerate() {
-        if dir.is_offline() || own.iter().all(|one| one != dir.path()) {
+        if dir.is_offline() || dir.device().is_stuck() || own.iter().all(|one| one != dir.path()) {
             continue;
         }
         let Ok(volume) = rustix::fs::statvfs(dir.path()) else { continue };

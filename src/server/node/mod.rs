@@ -165,6 +165,8 @@ async fn live(
             tracing::info!(addresses = ?running.addresses, "serving");
             notifier.serving(&running.addresses);
             ready(&running);
+            // The listeners accept on this thread. Its work on the directories at the start is done.
+            crate::blocking::set_serving(true);
         }
         end = &mut end => return finish(&parts, end.ok()),
         () = &mut stop => return shut_down(&parts, &root, end).await,
@@ -253,6 +255,7 @@ async fn give_up(
 }
 
 fn finish(parts: &NodeParts, end: Option<End>) -> Result<(), Error> {
+    crate::blocking::set_serving(false);
     match end {
         Some(End::Stopped) => {
             parts.mark_clean();

@@ -52,16 +52,18 @@ use crate::net::listener_actor::{ListenerActor, ListenerSpec};
 use crate::net::metrics_actor::{MetricsActor, MetricsSpec};
 use crate::object_store::Store;
 use crate::partition::cleaner_actor::{Cleaner, CleanerSpec};
+use crate::partition::disk_health::actor::{DiskWatch, DiskWatchSpec};
 use crate::partition::manager_actor::PartitionManager;
 use crate::partition::mover_actor::{Mover, MoverSpec};
 use crate::partition::table::PartitionTable;
 use crate::partition::upkeep_actor::{Upkeep, UpkeepSpec};
+use crate::partition::writers::Writers;
 use crate::quota::Quotas;
 use crate::raft::Quorum;
 use crate::raft::events::VersionedRecord;
 use crate::replication::manager_actor::FetcherManager;
 use crate::share_coordinator::machine::ShareMachine;
-use crate::supervision::{Child, Handle, StatusTree};
+use crate::supervision::{Child, Handle, Host, StatusTree};
 use crate::transaction::machine::TransactionMachine;
 use crate::transaction::marker_actor::MarkerSender;
 use crate::transport::{Admission, Transport};
@@ -130,8 +132,10 @@ pub(super) struct NodeParts {
     pub(super) admission: Arc<watch::Sender<Admission>>,
     /// The reason why the node cannot go on, once there is one.
     pub(super) lost: watch::Sender<Option<String>>,
-    /// Connections, partitions and shards are spread over these threads; each stays on its own.
+    /// Connections, fetchers and shards are spread over these threads; each stays on its own.
     pub(super) threads: Arc<[ArbiterHandle]>,
+    pub(super) writers: Writers,
+    pub(super) quorum_host: Host,
     /// The current listeners.
     pub(super) bound: Arc<Mutex<Vec<Bound>>>,
     pub(super) listeners: Handle<Listeners>,
@@ -163,13 +167,15 @@ impl NodeParts {
         let bound = Arc::new(Mutex::new(bound));
         let console = Console::prepare(&config)?;
         let gateway = Gateway::prepare(&config)?;
-        let (mut arbiters, threads) = io_threads::threads_of(&config, threads);
+        let mut all_threads = io_threads::Threads::new(threads);
+        let threads = all_threads.serving(&config);
+        let (writers, quorum_host) =
+            (all_threads.writers(&config, &logs), all_threads.quorum(&config, &logs));
         let controller = Handle::default();
         let stored = (cluster_id.as_str(), &logs, remote.as_ref());
         let context = context(&config, stored, &controller, (&clock, &routes));
-        let tiering = remote.and_then(|remote| {
-            remote.parts(&context, &routes, io_threads::apart(&mut arbiters, &threads))
-        });
+        let tiering =
+            remote.and_then(|remote| remote.parts(&context, &routes, all_threads.start("tiering")));
         context.logs.iter().for_each(|logs| logs.begin());
         Ok(Self {
             limits: ConnectionLimits::new(connection_bounds(&config)),
@@ -202,6 +208,8 @@ impl NodeParts {
             admission: Arc::default(),
             lost: watch::Sender::new(None),
             threads,
+            writers,
+            quorum_host,
             listeners: Handle::default(),
             bound,
             context,
@@ -210,7 +218,7 @@ impl NodeParts {
             console,
             gateway,
             tiering,
-            _arbiters: Mutex::new(arbiters),
+            _arbiters: Mutex::new(all_threads.own),
         })
     }
 
@@ -321,6 +329,18 @@ impl NodeParts {
             metrics: self.context.metrics.clone(),
         };
         Child::new(name, 16, &Handle::default(), move |watch| Upkeep::new(spec.clone(), watch))
+    }
+
+    pub(super) fn disks_child(self: &Arc<Self>, name: &str) -> Child {
+        let spec = DiskWatchSpec {
+            config: self.current.clone(),
+            image: self.image.clone(),
+            logs: self.logs.clone(),
+            table: self.table.clone(),
+            placed: self.assignments.port(),
+            clock: self.clock.clone(),
+        };
+        Child::new(name, 16, &Handle::default(), move |watch| DiskWatch::new(spec.clone(), watch))
     }
 
     pub(super) fn cleaner_child(self: &Arc<Self>, name: &str) -> Child {

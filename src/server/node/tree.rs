@@ -145,6 +145,7 @@ fn broker(_: &Shape<'_>) -> Vec<Entry> {
                 ),
             ]
         }),
+        actor("disks", "partition: finds disks that do not answer", NodeParts::disks_child),
         actor("upkeep", "partition: retention, syncs, checkpoints", NodeParts::upkeep_child),
         actor("cleaner", "partition: compaction", NodeParts::cleaner_child),
         actor("mover", "partition: replicas to other log directories", NodeParts::mover_child),

@@ -30,6 +30,7 @@ use crate::config::Config;
 use crate::controller;
 use crate::coordinator;
 use crate::coordinator::machine::SettingsNow;
+use crate::device::Health;
 use crate::group::machine::GroupMachine;
 use crate::group::member_count::MemberCount;
 use crate::host_name::host_name;
@@ -119,7 +120,7 @@ pub(super) fn quorum_child(parts: &NodeParts) -> Child {
         seed: seed(),
         clock: parts.clock.clone(),
     };
-    raft::actor::QuorumActor::child(spec, &parts.quorum, None)
+    raft::actor::QuorumActor::child(spec, &parts.quorum, parts.quorum_host.clone())
 }
 
 /// A seed that no other node or life has.
@@ -162,10 +163,22 @@ pub(super) fn subscribers(parts: &NodeParts) -> Vec<Port<Published>> {
             images(&parts.groups, coordinator::manager_actor::ImageChanged),
             images(&parts.transactions, coordinator::manager_actor::ImageChanged),
             images(&parts.share_state, coordinator::manager_actor::ImageChanged),
+            fetch_sessions_port(parts),
             parts.lifecycle.port(),
         ]);
     }
     subscribers
+}
+
+/// Tells readers of idle partitions at once that they have lost a permission.
+fn fetch_sessions_port(parts: &NodeParts) -> Port<Published> {
+    let context = parts.context.clone();
+    Port::from_fn(move |published: Published| {
+        if !published.changes.acls.is_empty() {
+            context.fetch_sessions.lock().review_all();
+        }
+        Ok(())
+    })
 }
 
 /// Withholds the images from before the registration of this process, for which the node starts no replicas.
@@ -219,7 +232,7 @@ pub(super) fn partitions_spec(parts: &NodeParts) -> partition::manager_actor::Ma
         config: parts.current.clone(),
         logs: parts.logs.clone(),
         table: parts.table.clone(),
-        threads: parts.threads.clone(),
+        writers: parts.writers.clone(),
         clock: parts.clock.clone(),
         metrics: parts.context.metrics.clone(),
         mover: parts.mover.clone(),
@@ -401,6 +414,10 @@ pub(super) fn lifecycle_spec(parts: &NodeParts) -> LifecycleSpec {
         failed_dirs: Arc::new({
             let logs = parts.logs.clone();
             move || super::directories::failed(&logs)
+        }),
+        metadata_disk_hangs: Arc::new({
+            let device = parts.quorum_host.device.clone();
+            move || device.as_ref().is_some_and(|device| device.health() == Health::Hung)
         }),
         cordoned_dirs: Arc::new({
             let (logs, config) = (parts.logs.clone(), parts.current.clone());

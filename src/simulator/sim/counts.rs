@@ -8,6 +8,9 @@ use std::fmt;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Event {
     PowerFailure,
+    HungDisk,
+    HandOver,
+    SlowDisk,
     Delivery,
     Redelivery,
     Acceptance,
@@ -79,8 +82,11 @@ pub(super) enum Event {
     SetAside,
 }
 
-const TEXTS: [(Event, &str); 43] = [
+const TEXTS: [(Event, &str); 46] = [
     (Event::PowerFailure, "power failures"),
+    (Event::HungDisk, "disks: hangs"),
+    (Event::HandOver, "disks: leaderships that left a hung one"),
+    (Event::SlowDisk, "disks: slow times"),
     (Event::Delivery, "share groups: records delivered"),
     (Event::Redelivery, "share groups: records delivered again"),
     (Event::Acceptance, "share groups: acceptances confirmed"),

@@ -46,6 +46,8 @@ pub(super) enum Step {
     FailCall,
     Wipe,
     FillDisk,
+    HangDisk,
+    SlowDisk,
     Rot,
     SetClock,
     FailShareLeader,
@@ -82,7 +84,7 @@ impl Step {
 }
 
 /// The steps of every run, with their weights.
-const COMMON: [(Step, usize); 17] = [
+const COMMON: [(Step, usize); 19] = [
     (Step::Wait, 25),
     (Step::Flap, 1),
     (Step::StrandController, 1),
@@ -98,6 +100,8 @@ const COMMON: [(Step, usize); 17] = [
     (Step::FailCall, 3),
     (Step::Wipe, 2),
     (Step::FillDisk, 1),
+    (Step::HangDisk, 3),
+    (Step::SlowDisk, 2),
     (Step::Rot, 1),
     (Step::SetClock, 1),
 ];

@@ -40,6 +40,8 @@ impl World {
             Step::FailCall => self.fail_call(),
             Step::Wipe => self.wipe(),
             Step::FillDisk => self.fill_disk(),
+            Step::HangDisk => self.hang_disk().await,
+            Step::SlowDisk => self.slow_disk().await,
             Step::Rot => self.rot().await,
             Step::SetClock => self.set_clock(),
             Step::FailShareLeader => self.fail_share_leader().await,
@@ -231,12 +233,12 @@ impl World {
     }
 
     /// Whether each partition has all its replicas in sync, in the eyes of every node, all controllers vote and no
-    /// disk is dead. Then every replica has all acknowledged records.
+    /// disk is dead or hangs. Then every replica has all acknowledged records.
     pub(super) fn is_whole(&self) -> bool {
         let nodes: Vec<&Node> = self.homes.iter().filter_map(|home| home.node.as_ref()).collect();
         let committed = nodes.iter().map(|node| node.quorum().high_watermark()).max();
         nodes.len() == self.homes.len()
-            && !self.homes.iter().any(Home::lacks_disk)
+            && !self.homes.iter().any(|home| home.lacks_disk() || home.has_sick_disk())
             && nodes.iter().all(|node| Some(node.shown() + 1) >= committed && self.is_well(node))
     }
 
@@ -299,9 +301,10 @@ impl World {
     }
 
     fn mend(&mut self) {
-        self.diary.note("the network is mended, and all disks have room");
+        self.diary.note("the network is mended, and all disks answer and have room");
         self.network.mend();
         self.homes.iter().for_each(Home::make_room);
+        self.homes.iter().for_each(Home::wake_disks);
         self.homes.iter().for_each(Home::mend_store);
     }
 

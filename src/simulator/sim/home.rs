@@ -1,5 +1,6 @@
 //! One node's machine: its files and its clock, which outlive the process, and the process if it runs.
 
+use std::cell::Cell;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
@@ -13,6 +14,7 @@ use super::course::Features;
 use super::{deliveries, tiering};
 use crate::clock::Clock;
 use crate::config::Config;
+use crate::device::Fault;
 use crate::error::Error;
 use crate::log::files::Files;
 use crate::log::files::memory::MemoryFiles;
@@ -148,6 +150,8 @@ pub(super) struct Home {
     pub(super) has_bad_disk: bool,
     /// The log directory whose disk fails at everything, also for later processes.
     dead_disk: Option<&'static str>,
+    /// Whether a disk hangs or is slow for the present process.
+    has_disk_fault: Cell<bool>,
     /// Whether a process has died since the compacted topic was read here.
     pub(super) is_audit_due: bool,
     pub(super) node: Option<Node>,
@@ -168,6 +172,7 @@ impl Home {
             store: store.apart(),
             has_bad_disk: false,
             dead_disk: None,
+            has_disk_fault: Cell::new(false),
             is_audit_due: false,
             node: None,
         };
@@ -196,6 +201,7 @@ impl Home {
             store: Some(self.store.hasty_store(tiering::PATIENCE)),
         };
         self.has_bad_disk = false;
+        self.has_disk_fault.set(false);
         self.set_dead_disk(self.dead_disk);
         self.node = Some(Node::launch(self.config.clone(), environment)?);
         Ok(())
@@ -203,6 +209,8 @@ impl Home {
 
     /// Stops the process in good order.
     pub(super) async fn stop(&mut self, network: &Network) -> Result<(), Error> {
+        // It would wait for a disk that hangs.
+        self.wake_disks();
         let Some(node) = self.node.take() else { return Ok(()) };
         let stopped = node.shut_down().await;
         network.kill(self.ip);
@@ -332,7 +340,25 @@ impl Home {
     /// Ends the faults of the disks, also those that have not happened yet. A dead disk stays dead.
     pub(super) fn repair_disks(&self) {
         self.files.forget_failures();
+        self.wake_disks();
         self.make_room();
+    }
+
+    /// Lets the disk of a directory hang or be slow, until [`Home::wake_disks`] or the end of the process.
+    pub(super) fn set_disk_fault(&self, directory: &str, fault: Fault) {
+        self.node.iter().for_each(|node| node.set_disk_fault(Path::new(directory), fault));
+        self.has_disk_fault.set(true);
+    }
+
+    /// Lets all disks answer at once again.
+    pub(super) fn wake_disks(&self) {
+        self.node.iter().for_each(Node::end_disk_faults);
+        self.has_disk_fault.set(false);
+    }
+
+    /// Whether a disk hangs or is slow, or the process does not trust one yet. Its replicas may be about to leave.
+    pub(super) fn has_sick_disk(&self) -> bool {
+        self.has_disk_fault.get() || self.node.as_ref().is_some_and(Node::has_hung_disk)
     }
 
     /// Lets files grow again.

@@ -99,6 +99,7 @@ mod replicas;
 mod run;
 
 // The store of tiered storage, with its faults and invariants.
+mod sick_disks;
 mod tiering;
 
 // Everything that is read back at the end.

@@ -11,6 +11,7 @@
 
 use std::collections::VecDeque;
 use std::fmt;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
@@ -44,10 +45,13 @@ const UNSYNCED_PASSES_MAX: usize = 64;
 #[derive(Default)]
 struct Ring {
     /// The segments, oldest first, and their costs: 1 for a file, the bytes of an index. Weak: a segment that its log
-    /// has dropped leaves the ring when the hand reaches it.
+    /// has dropped leaves the ring when the hand reaches it, or with a purge.
     segments: VecDeque<(Weak<Segment>, usize)>,
     /// The sum of the costs. A file that was closed otherwise is counted until the hand reaches it.
     total: usize,
+    /// The length at which the segments that are gone are taken out. A weak reference keeps their memory, and the hand
+    /// does not move while the ring is within its limit.
+    purge_at: usize,
 }
 
 impl Ring {
@@ -61,6 +65,11 @@ impl Ring {
         is_precious: impl Fn(&Segment) -> bool,
         give_back: impl Fn(&Segment),
     ) {
+        if self.segments.len() >= self.purge_at {
+            self.segments.retain(|(segment, _)| segment.strong_count() > 0);
+            self.total = self.segments.iter().map(|(_, cost)| cost).sum();
+            self.purge_at = self.segments.len() * 2 + 16;
+        }
         self.segments.push_back((Arc::downgrade(segment), cost));
         self.total += cost;
         // Each is passed over once at most: otherwise a ring in which all are used would turn for ever.
@@ -99,6 +108,8 @@ pub struct Cache {
     buffers: Mutex<Vec<WriteBuffer>>,
     /// Room that is reserved for growing segments.
     pub(super) reserves: Reserves,
+    /// The bytes that followers have appended so far: see [`super::eviction`].
+    pub(super) followed_bytes: AtomicU64,
 }
 
 impl fmt::Debug for Cache {
@@ -145,5 +156,25 @@ impl Cache {
     /// Upper bounds of the number of open files and of the bytes of loaded indexes.
     pub fn used(&self) -> (usize, usize) {
         (self.files.lock().total, self.indexes.lock().total)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+    use crate::log::files::memory::MemoryFiles;
+    use crate::log::{Log, OpenOptions};
+    use crate::types::TopicPartition;
+
+    #[test]
+    fn the_segments_of_deleted_logs_do_not_pile_up() {
+        let options = OpenOptions::default();
+        for _ in 0..500 {
+            let (files, name) = (Arc::new(MemoryFiles::new()), TopicPartition::new("t", 0));
+            drop(Log::open(files, Path::new("/t-0"), name, Arc::default(), &options).unwrap());
+        }
+        assert!((1..=16).contains(&options.cache.files.lock().segments.len()));
     }
 }

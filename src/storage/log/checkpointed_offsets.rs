@@ -136,9 +136,17 @@ impl CheckpointedOffsets {
 
     /// Sets a log's offsets for the next checkpoint.
     pub(super) fn note(&mut self, at: &TopicPartition, offsets: LogOffsets) {
-        self.set(at, RECOVERY_POINT, offsets.recovery_point);
-        self.set(at, HIGH_WATERMARK, offsets.high_watermark);
-        self.set(at, LOG_START, offsets.log_start_offset.unwrap_or(NONE_OFFSET));
+        let new = [
+            (RECOVERY_POINT, offsets.recovery_point),
+            (HIGH_WATERMARK, offsets.high_watermark),
+            (LOG_START, offsets.log_start_offset.unwrap_or(NONE_OFFSET)),
+        ];
+        // Most logs are idle, and one search is enough for them.
+        let is_same =
+            |entry: &Entry| new.iter().all(|(file, offset)| entry.offsets[*file] == *offset);
+        if !self.logs.get(at).is_some_and(is_same) {
+            new.into_iter().for_each(|(file, offset)| self.set(at, file, offset));
+        }
     }
 
     /// Whether a file may have a higher offset than the log itself.

@@ -6,14 +6,17 @@
 
 use std::num::NonZeroU64;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use rustix::fs::{Advice, fadvise};
 
 use super::Log;
 use super::segment::Segment;
 
-/// The growth of a segment between two evictions.
-const STEP_BYTES: u64 = 16 << 20;
+/// The least growth of a log between two of its evictions, and the least that it keeps.
+const STEP_BYTES_MIN: u64 = 1 << 20;
+/// The most that all followers must have grown in between.
+const STEP_BYTES_MAX: u64 = 16 << 20;
 
 /// The front of a segment, whose pages are not needed any more.
 #[derive(Debug)]
@@ -28,38 +31,71 @@ impl Eviction {
     pub fn run(self) {
         let Ok(file) = self.segment.file() else { return };
         if let Some(file) = file.as_std() {
-            let _ = fadvise(&**file, 0, Some(self.len), Advice::DontNeed);
+            let _ = fadvise(file, 0, Some(self.len), Advice::DontNeed);
         }
     }
 }
 
-impl Log {
-    /// The eviction that is due after an append of `appended` bytes, if the newest `keep` bytes are to stay. A
-    /// compacted log stays whole: the cleaner reads it again, and so does a new coordinator.
-    pub fn eviction(&self, appended: u64, keep: u64) -> Option<Eviction> {
-        let segment = &self.active.segment;
-        let len = due(segment.size(), appended, keep).filter(|_| !self.settings.compact)?;
-        Some(Eviction { segment: segment.clone(), len })
+/// The growth of one log since its last eviction.
+#[derive(Debug, Default)]
+pub(super) struct Growth {
+    bytes: u64,
+    /// The bytes that all followers of the node had appended when it began.
+    since: u64,
+}
+
+impl Growth {
+    /// Counts an append, after which all followers have appended `total` bytes. If an eviction is due, gives the newest
+    /// bytes that this log keeps: its share of `keep`, by its share of the traffic.
+    fn add(&mut self, appended: u64, total: u64, keep: u64) -> Option<u64> {
+        if self.bytes == 0 {
+            self.since = total - appended;
+        }
+        self.bytes += appended;
+        let of_all = total - self.since;
+        if self.bytes < STEP_BYTES_MIN || of_all < (keep / 4).min(STEP_BYTES_MAX) {
+            return None;
+        }
+        let share = std::mem::take(&mut self.bytes) as f64 / of_all as f64;
+        Some((keep as f64 * share) as u64)
     }
 }
 
-/// The bytes to evict from the front of a segment, if an append has taken its `size` over a multiple of the step.
-fn due(size: u64, appended: u64, keep: u64) -> Option<NonZeroU64> {
-    let has_stepped = size / STEP_BYTES > size.saturating_sub(appended) / STEP_BYTES;
-    NonZeroU64::new(size.saturating_sub(keep)).filter(|_| has_stepped)
+impl Log {
+    /// The eviction that is due after an append of `appended` bytes, if the newest `keep` bytes of all followers are to
+    /// stay. A compacted log stays whole: the cleaner reads it again, and so does a new coordinator.
+    pub fn eviction(&mut self, appended: u64, keep: u64) -> Option<Eviction> {
+        if self.settings.compact || appended == 0 {
+            return None;
+        }
+        let total =
+            self.place.cache.followed_bytes.fetch_add(appended, Ordering::Relaxed) + appended;
+        let kept = self.growth.add(appended, total, keep)?.max(STEP_BYTES_MIN);
+        let segment = &self.active.segment;
+        Some(Eviction {
+            segment: segment.clone(),
+            len: NonZeroU64::new(segment.size().saturating_sub(kept))?,
+        })
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    const MIB: u64 = 1 << 20;
+
+    /// The MiB that the first of so many equal logs keeps at each eviction, while all of them grow by 256 MiB.
+    fn kept(logs: u64) -> Vec<u64> {
+        let mut growth = Growth::default();
+        let own =
+            (0..256 / logs).filter_map(|turn| growth.add(MIB, (turn * logs + 1) * MIB, 64 * MIB));
+        own.map(|kept| kept / MIB).collect()
+    }
+
     #[test]
-    fn an_eviction_is_due_once_a_step_and_spares_the_newest_bytes() {
-        const MIB: u64 = 1 << 20;
-        let evicted = (1..=100).filter_map(|size| due(size * MIB, MIB, 64 * MIB));
-        assert_eq!(evicted.map(|len| len.get() / MIB).collect::<Vec<_>>(), [16, 32]);
-        assert_eq!(due(80 * MIB, 0, 64 * MIB), None);
-        // The append began in the segment before.
-        assert_eq!(due(MIB, 100 * MIB, 0), None);
+    fn followers_share_the_page_cache_by_their_traffic() {
+        assert_eq!(kept(1), [64; 16]);
+        assert_eq!(kept(4), [18; 12]);
     }
 }

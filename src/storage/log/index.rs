@@ -16,15 +16,19 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use parking_lot::RwLock;
 
-use super::files::{Files, read_exact_at};
+use super::files::{Files, page_cache, read_exact_at};
 use crate::error::is_shortage;
 use crate::types::Millis;
 
 /// Entries that are collected in memory before they are written: one page of offset entries.
 const PENDING_MAX: usize = 512;
+
+/// How long a reader that must not wait for the disk waits for the lock: the writer holds it while it stores entries.
+const LOCK_WAIT_MAX: Duration = Duration::from_micros(100);
 
 /// One entry of an index.
 pub trait IndexEntry: Copy + std::fmt::Debug {
@@ -152,11 +156,10 @@ impl<E: IndexEntry> Index<E> {
         path: impl FnOnce() -> PathBuf,
         question: impl FnOnce(&[E]) -> R,
     ) -> io::Result<(R, usize)> {
-        let state = self.0.read();
-        if state.loaded {
+        if let Some(state) = self.0.try_read_for(LOCK_WAIT_MAX).filter(|state| state.loaded) {
             return Ok((question(&state.entries), 0));
         }
-        drop(state);
+        page_cache::may_wait()?;
         let mut state = self.0.write();
         let before = state.entries.capacity();
         state.load(files, &path())?;
@@ -233,9 +236,9 @@ impl<E: IndexEntry> Index<E> {
     }
 
     /// Frees the memory of the entries that are in the file, and gives the number of bytes. Entries that are not
-    /// written yet stay in memory.
+    /// written yet stay in memory. So does an index that is in use: its user may be waiting for another disk.
     pub fn rest(&self) -> usize {
-        let mut state = self.0.write();
+        let Some(mut state) = self.0.try_write_for(LOCK_WAIT_MAX) else { return 0 };
         if !state.loaded {
             return 0;
         }

@@ -16,6 +16,7 @@ use super::files::watched::Failures;
 use super::files::{File, Files};
 use super::meta_properties::MetaProperties;
 use super::room::Room;
+use crate::device::Device;
 use crate::error::Error;
 use crate::types::Uuid;
 
@@ -23,6 +24,9 @@ use crate::types::Uuid;
 pub const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 /// The file that is locked, so that no other process uses the directory.
 pub const LOCK: &str = ".lock";
+
+/// The file that is written to find out whether the disk answers. Its content means nothing.
+const PROBE: &str = ".probe";
 
 /// One log directory.
 #[derive(Debug)]
@@ -77,6 +81,26 @@ impl LogDir {
     /// The room on its disk.
     pub fn room(&self) -> &Room {
         self.failures.room(self.at)
+    }
+
+    /// Its disk.
+    pub fn device(&self) -> &Arc<Device> {
+        &self.failures.devices()[self.at]
+    }
+
+    /// Writes one byte through to the disk. After the first time that needs no new block, and so does not wait for the
+    /// file system's journal, behind all other files' data.
+    ///
+    /// # Errors
+    /// Those of the disk.
+    pub fn probe(&self, files: &dyn Files) -> io::Result<()> {
+        let path = self.path.join(PROBE);
+        let file = match files.open(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => files.create(&path),
+            opened => opened,
+        }?;
+        file.write_at(&[0], 0)?;
+        file.fdatasync()
     }
 
     /// Takes the directory offline until the next start.

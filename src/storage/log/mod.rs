@@ -21,14 +21,14 @@
 //! ```
 //!
 //! The log directory above has four checkpoint files for all partitions ([`checkpoint`]), the lock, `meta.properties`,
-//! `.reserve` ([`room`]), `.directory-ids` on a node with several, `.sync-failed` after a failed sync, and after an
-//! orderly stop `.kafka_cleanshutdown` ([`manager`]).
+//! `.reserve` ([`room`]), `.probe` for asking whether the disk answers, `.directory-ids` on a node with several,
+//! `.sync-failed` after a failed sync, and after an orderly stop `.kafka_cleanshutdown` ([`manager`]).
 //!
 //! # In which order to read
 //!
 //! 1. [`files`]: the promises of a disk, and the memory that breaks them.
 //! 2. [`segment`] with [`index`], [`txn_index`] and [`scan`]: one segment, and how a batch is found in it.
-//! 3. [`view`] and [`waiters`]: the part that readers share.
+//! 3. [`view`], [`waiters`] and [`news`]: the part that readers share.
 //! 4. `writer` ([`Log`]), then its methods: [`append`], `commit`, `roll`, [`flush`], [`retention`], `truncate`,
 //!    `replace`, `repair`.
 //! 5. [`producers`]: idempotence, and the begin and end of transactions.
@@ -131,6 +131,9 @@ pub mod producers;
 
 // Long polls and others that wait for a partition to grow.
 pub mod waiters;
+
+// Tells a reader of many partitions which of them have changed.
+pub mod news;
 
 // The part of a log that readers share with the writer.
 pub mod view;

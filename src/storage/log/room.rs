@@ -95,6 +95,11 @@ impl Room {
         self.give_up(&reserve);
     }
 
+    /// The latest result of [`Room::is_full`]. Never waits for the disk.
+    pub fn was_full(&self) -> bool {
+        self.is_full.load(Ordering::Acquire)
+    }
+
     /// Whether a write has found no room, and the reserve does not fit yet. Takes the reserve when it does. One atomic
     /// load while there is room.
     pub fn is_full(&self) -> bool {

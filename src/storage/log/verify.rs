@@ -9,14 +9,14 @@
 //! a reader gets the records before the damage, then `CORRUPT_MESSAGE`, and the node's log names the file and the byte
 //! for the operator.
 //!
-//! The first reader of a part waits for its check, on the blocking pool: [`super::view::PartitionView::is_cold`] tells
-//! beforehand that a file will be read.
+//! The first reader of a part waits for its check, on the blocking pool.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
+use super::files::page_cache;
 use super::names;
 use super::scan::{Bad, Found, Scanner};
 use super::segment::Segment;
@@ -132,6 +132,7 @@ impl Segment {
         }
         let mut sound = None;
         for (begin, end) in verified.unchecked(from, to) {
+            page_cache::may_wait()?;
             let (up_to, bad) = self.check_crcs(begin, end, &mut sound)?;
             verified.note(begin, up_to);
             let Some(bad) = bad else { continue };

@@ -21,6 +21,7 @@ use std::task::Waker;
 
 use parking_lot::Mutex;
 
+use super::news::{Level, Signal};
 use crate::types::Offset;
 
 /// One of the offsets of a partition.
@@ -72,6 +73,8 @@ struct Slots {
     log_end: Parked,
     high_watermark: Parked,
     last_stable: Parked,
+    /// The subscriptions of [`super::news`], in the order of their tickets.
+    signals: Vec<(u64, Arc<Signal>)>,
     /// A ticket is never used twice, so a guard that outlives its wait removes no other waiter.
     next_ticket: u64,
 }
@@ -89,7 +92,7 @@ impl Slots {
 /// The waiters of one partition. A change only looks at those whose offset is passed.
 #[derive(Debug, Default)]
 pub struct Waiters {
-    /// The number of waiters. The writer reads it before it takes the lock.
+    /// The number of waiters and subscriptions. The writer reads it before it takes the lock.
     count: AtomicUsize,
     /// Whether wake-ups are delayed.
     held: AtomicBool,
@@ -131,14 +134,40 @@ impl Waiters {
         Guard { waiters: self.clone(), watch, key }
     }
 
-    /// The number of waiters.
-    pub fn len(&self) -> usize {
-        self.count.load(Ordering::SeqCst)
+    pub(super) fn subscribe(&self, signal: Arc<Signal>) -> u64 {
+        let mut slots = self.slots.lock();
+        let ticket = slots.next_ticket;
+        slots.next_ticket += 1;
+        slots.signals.push((ticket, signal));
+        self.count.fetch_add(1, Ordering::SeqCst);
+        ticket
     }
 
-    /// Whether there are no waiters.
+    pub(super) fn unsubscribe(&self, ticket: u64) {
+        let signals = &mut self.slots.lock().signals;
+        if let Ok(at) = signals.binary_search_by_key(&ticket, |(ticket, _)| *ticket) {
+            signals.remove(at);
+            self.count.fetch_sub(1, Ordering::SeqCst);
+        }
+    }
+
+    /// Has the subscribers look at the partition again, because something else than its ends has changed. Wakes nobody.
+    pub fn changed(&self) {
+        if !self.is_empty() {
+            self.slots.lock().signals.iter().for_each(|(_, signal)| signal.raise(Level::Routine));
+        }
+    }
+
+    /// The number of waiters, with the subscribers that are waiting.
+    pub fn len(&self) -> usize {
+        let slots = self.slots.lock();
+        let busy = slots.signals.iter().filter(|(_, signal)| !signal.is_awaited()).count();
+        self.count.load(Ordering::SeqCst) - busy
+    }
+
+    /// Whether there are neither waiters nor subscriptions.
     pub fn is_empty(&self) -> bool {
-        self.len() == 0
+        self.count.load(Ordering::SeqCst) == 0
     }
 
     /// Delays the wake-ups of [`Waiters::moved`]. The writer, which alone moves offsets, wakes the waiters after
@@ -156,6 +185,7 @@ impl Waiters {
     pub fn moved(&self, watch: Watch, offset: Offset) {
         if !self.is_empty() && !self.held.load(Ordering::SeqCst) {
             let mut slots = self.slots.lock();
+            slots.signals.iter().for_each(|(_, signal)| signal.moved(watch, offset));
             let woken = wake(slots.of(watch), ..(offset, 0), offset);
             self.count.fetch_sub(woken, Ordering::SeqCst);
         }
@@ -166,6 +196,8 @@ impl Waiters {
     pub fn wake_tasks(&self, watch: Watch) {
         if !self.is_empty() {
             let mut slots = self.slots.lock();
+            let signals = slots.signals.iter().filter(|(_, signal)| signal.watch == watch);
+            signals.for_each(|(_, signal)| signal.raise(Level::Urgent));
             let parked = slots.of(watch);
             let before = parked.len();
             parked.retain(|_, wake| match wake {
@@ -183,6 +215,7 @@ impl Waiters {
     pub fn wake_all(&self) {
         if !self.is_empty() {
             let mut slots = self.slots.lock();
+            slots.signals.iter().for_each(|(_, signal)| signal.raise(Level::Urgent));
             for watch in [Watch::LogEnd, Watch::HighWatermark, Watch::LastStable] {
                 let woken = wake(slots.of(watch), .., -1);
                 self.count.fetch_sub(woken, Ordering::SeqCst);
@@ -193,6 +226,9 @@ impl Waiters {
 
 /// Wakes the waiters within a range, and removes those whose waiting ends. Gives the number of these.
 fn wake(parked: &mut Parked, passed: impl RangeBounds<(Offset, u64)>, offset: Offset) -> usize {
+    if parked.is_empty() {
+        return 0;
+    }
     let met = parked.range(passed).filter(|(_, wake)| wake.wake(offset));
     let woken: Vec<_> = met.map(|(key, _)| *key).collect();
     woken.iter().for_each(|key| drop(parked.remove(key)));

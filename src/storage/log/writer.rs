@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use super::encrypting::Encryption;
 use super::epochs::{self, Epochs};
+use super::eviction::Growth;
 use super::flush::Unsynced;
 use super::names;
 use super::open::{OpenOptions, doubtful};
@@ -76,6 +77,8 @@ pub struct Log {
     pub(super) buffer: WriteBuffer,
     /// Records since the last sync. The time for [`Log::is_flush_due`] counts from the first of them.
     pub(super) unflushed: i64,
+    /// For the page cache of a follower.
+    pub(super) growth: Growth,
     pub(super) last_flush: Millis,
     /// The offsets with a producers' snapshot.
     pub(super) snapshots: BTreeSet<Offset>,
@@ -126,7 +129,6 @@ impl Log {
         view.set_tiered(settings.tier.is_some());
         view.begin(loaded.segments, end);
         view.set_recovery_point(loaded.recovery_point);
-        view.set_cold_end(loaded.log_end_offset);
         let mut log = Self {
             topic_partition: view.topic_partition().clone(),
             place,
@@ -149,6 +151,7 @@ impl Log {
             deletions: Vec::new(),
             buffer: WriteBuffer::default(),
             unflushed: 0,
+            growth: Growth::default(),
             last_flush: options.now,
             snapshots: loaded.snapshots,
             unsynced,

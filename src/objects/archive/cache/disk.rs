@@ -47,7 +47,7 @@ pub(super) struct Disk {
 fn advise(file: &dyn File, advice: Advice) {
     if let Some(file) = file.as_std() {
         // An error costs only memory.
-        let _ = fadvise(&**file, 0, None::<NonZeroU64>, advice);
+        let _ = fadvise(file, 0, None::<NonZeroU64>, advice);
     }
 }
 

@@ -23,7 +23,6 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use actix::{Actor, ActorContext, AsyncContext, Context, Handler, Message, SpawnHandle};
-use actix_rt::ArbiterHandle;
 
 use crate::clock::Clock;
 use crate::error::{Error, ErrorCode};
@@ -43,7 +42,7 @@ use crate::raft::store::{Opened, Store, StoreSettings, snapshot_id};
 use crate::raft::subscriber::Subscriber;
 use crate::raft::voters::{Endpoint, ReplicaKey, VoterSet};
 use crate::random::Random;
-use crate::supervision::{Child, DeathWatch, Stop};
+use crate::supervision::{Child, DeathWatch, Host, Stop};
 use crate::types::{Millis, Offset};
 
 /// The pause before a write is repeated that found no room on the disk, or no file descriptor.
@@ -157,15 +156,12 @@ impl QuorumActor {
         }
     }
 
-    /// The actor as a supervisor's child, on `arbiter` if one is given.
-    pub fn child(spec: QuorumSpec, quorum: &Quorum, arbiter: Option<ArbiterHandle>) -> Child {
+    /// The actor as a supervisor's child, on `host`.
+    pub fn child(spec: QuorumSpec, quorum: &Quorum, host: Host) -> Child {
         let handle = quorum.actor().clone();
         let quorum = quorum.clone();
         let make = move |watch| Self::new(spec.clone(), quorum.clone(), watch);
-        match arbiter {
-            Some(arbiter) => Child::on_arbiter("quorum", arbiter, super::MAILBOX, &handle, make),
-            None => Child::new("quorum", super::MAILBOX, &handle, make),
-        }
+        Child::on("quorum", move || host.clone(), super::MAILBOX, &handle, make)
     }
 
     /// The wall clock's time, for timestamps of records. The machine uses the monotonic clock.

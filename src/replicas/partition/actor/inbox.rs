@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use crate::log::producers::Origin;
 use crate::partition::append::Append;
 use crate::partition::replica::Replica;
 
@@ -30,6 +31,11 @@ impl Inbox {
         }
         appends.push(append);
         Ok(appends.len() == 1)
+    }
+
+    /// Removes the appends of clients.
+    pub(in crate::partition) fn take_of_clients(&self) -> Vec<Append> {
+        self.0.lock().extract_if(.., |append| append.origin == Origin::Client).collect()
     }
 
     /// Removes all appends, in order.

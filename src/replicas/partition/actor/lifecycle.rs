@@ -122,7 +122,7 @@ impl Handler<Open> for PartitionActor {
     }
 }
 
-/// Closes the log if it has no records. Sent after a new partition's directory was created.
+/// Closes the log if it has no records and no readers. Sent after a new partition's directory was created.
 pub(in crate::partition) struct Rest;
 
 impl Message for Rest {
@@ -134,8 +134,9 @@ impl Handler<Rest> for PartitionActor {
 
     /// Appends that arrived in the meantime open it again.
     fn handle(&mut self, _: Rest, _: &mut Self::Context) {
+        let is_used = self.syncing || !self.spec.replica.waiters().is_empty();
         match std::mem::replace(&mut self.state, State::AtRest) {
-            State::Open(log) if log.is_blank() && !self.syncing => {
+            State::Open(log) if log.is_blank() && !is_used => {
                 (self.spec.closed)(&self.spec.replica, &log);
                 self.spec.replica.set_open(false);
                 log.let_go();

@@ -1,5 +1,7 @@
 //! The writer of one partition: takes appends from its inbox, writes them together, publishes and answers them.
 //!
+//! It runs on a thread of its log directory, where it may wait for that disk.
+//!
 //! The first message that needs the log has it opened on the blocking pool, while the mailbox waits (`lifecycle`).
 //! After an error of the log the actor stops as failed, and the next one opens the log again: this is the only way to
 //! recover. If that happens too often, the partition goes offline alone. The metadata decides who leads, not the actor.
@@ -13,6 +15,7 @@
 pub(super) mod committing;
 pub(super) mod inbox;
 pub(super) mod lifecycle;
+pub(super) mod relocation;
 pub(super) mod syncing;
 pub(super) mod verifying;
 
@@ -103,6 +106,8 @@ pub(super) enum State {
 pub(super) struct PartitionActor {
     pub(super) spec: PartitionSpec,
     pub(super) state: State,
+    /// The log directory on whose thread it runs; none after it has handed its state over.
+    pub(super) home: Option<usize>,
     /// Whether the last attempt to open the log has failed. A first error of the disk may pass.
     pub(super) has_failed_to_open: bool,
     /// The end of the log when a write last failed.
@@ -165,6 +170,7 @@ impl PartitionActor {
     /// A partition whose log is not open.
     pub(super) fn new(spec: PartitionSpec, watch: DeathWatch) -> Self {
         Self {
+            home: Some(spec.replica.log_dir()),
             spec,
             state: State::AtRest,
             has_failed_to_open: false,
@@ -294,8 +300,14 @@ fn log_failed_write(failed_at: &mut Option<Offset>, log: &Log, error: &Error) {
 impl Actor for PartitionActor {
     type Context = Context<Self>;
 
+    fn started(&mut self, ctx: &mut Self::Context) {
+        self.take_over(ctx);
+    }
+
     fn stopped(&mut self, _: &mut Self::Context) {
-        self.spec.replica.set_open(false);
+        if self.home.is_some() {
+            self.spec.replica.set_open(false);
+        }
     }
 }
 

@@ -70,7 +70,10 @@ impl PartitionActor {
     pub(in crate::partition) fn check_log(&mut self, ctx: &mut Context<Self>) {
         match &self.state {
             State::Open(log) if log.is_failed() => self.fail(ctx),
-            _ => self.wait_for_flush(ctx),
+            _ => {
+                self.wait_for_flush(ctx);
+                self.follow_move(ctx);
+            }
         }
     }
 

@@ -49,6 +49,10 @@ pub(in crate::partition) struct Verifying {
 }
 
 impl Verifying {
+    pub(in crate::partition) fn is_empty(&self) -> bool {
+        self.waiting.is_empty()
+    }
+
     /// Decides about an append. If it is refused, it is answered here.
     pub(in crate::partition) fn admit(
         &mut self,

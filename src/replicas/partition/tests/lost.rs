@@ -33,7 +33,7 @@ pub(super) fn manager_spec(table: &Arc<PartitionTable>, logs: Arc<LogManager>) -
         config: Arc::new(ArcSwap::from_pointee(config())),
         logs,
         table: table.clone(),
-        threads: Arc::from([Arbiter::current()]),
+        writers: Writers::sharing(Arbiter::current()),
         clock: Clock::System,
         metrics: Metrics::new(),
         mover: Default::default(),
@@ -195,7 +195,7 @@ fn a_log_that_the_disk_refuses_to_make_once_is_made_later() {
         replica.set_leadership(1, true, 0);
         let spec = spec(&logs, &replica, &Opening::new(2, 2));
         let top = Supervisor::new("partitions", Intensity::per_minute(0), Clock::System)
-            .child(child(spec, &[Arbiter::current()]))
+            .child(child(spec, &Writers::sharing(Arbiter::current())))
             .start();
         until(|| replica.actor().is_up()).await;
         files.fail_next(Call::Create, std::io::ErrorKind::Other);

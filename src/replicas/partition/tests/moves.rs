@@ -75,7 +75,10 @@ fn damage_that_a_move_meets_is_repaired() {
         };
         replica.update(1, 0, &partition);
         let _top = Supervisor::new("partitions", Intensity::per_minute(0), Clock::System)
-            .child(child(spec(&logs, &replica, &Opening::new(2, 2)), &[Arbiter::current()]))
+            .child(child(
+                spec(&logs, &replica, &Opening::new(2, 2)),
+                &Writers::sharing(Arbiter::current()),
+            ))
             .start();
         until(|| replica.actor().is_up()).await;
         replica.with_log(|log| write(log, 10, 0)).await.unwrap();

@@ -26,13 +26,20 @@
 //! large as requests, and could otherwise fill the buffers of any number of connections. A client moves its session to
 //! another connection only after losing the first, and starts a new session if the node has not noticed that yet.
 //!
+//! # The partitions that a request looks at
+//!
+//! Only those that it names, that have news (`log::news`), or that were not quiet at the last look. So idle partitions
+//! cost a request nothing. All others are reviewed a few at a time, each once in `review_ms`: that tells leaders that
+//! their followers are alive, and finds the changes that no partition announces, such as a new replica in a consumer's
+//! rack.
+//!
 //! # Slots
 //!
 //! As in Kafka's FetchSessionCache, any request for partitions gets a free slot. When all are taken, a new session can
 //! replace one that was not used for `eviction_ms`, or one that is older than that and has a lower priority: a
 //! consumer's session gives way to a follower's, and a smaller one to a larger one of the same kind. A client without a
 //! slot gets id 0, and names all partitions in each request. Kafka limits only the number of sessions; here their
-//! memory is limited too.
+//! memory is limited too. When that is short, sessions end that are stale or have no connection any more.
 
 mod session;
 
@@ -40,10 +47,13 @@ mod session;
 mod tests;
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 
-use self::session::{Remembered, Session, next_epoch};
+use tokio::task::AbortHandle;
+
+use self::session::{OVERHEAD, Remembered, Session, next_epoch};
 use crate::error::ErrorCode;
+use crate::log::news::{Level, News, Slot, Subscription};
 use crate::types::{LeaderEpoch, Millis, NONE, Offset, PartitionId, TopicId};
 use crate::wire::codec::Text;
 
@@ -54,9 +64,9 @@ const INITIAL_EPOCH: i32 = 0;
 /// The epoch of a request without a session. It ends the session that it names.
 const FINAL_EPOCH: i32 = -1;
 
-/// The memory limit for the partitions of all sessions, in bytes: enough for over half a million. Clients can name
+/// The memory limit for the partitions of all sessions, in bytes: enough for half a million. Clients can name
 /// partitions that do not exist.
-const WEIGHT_MAX: usize = 64 << 20;
+const WEIGHT_MAX: usize = 128 << 20;
 
 /// A topic as the request names it: by id since version 13, by name before.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -91,6 +101,46 @@ pub(crate) struct Outcome {
     pub(crate) records_bytes: usize,
     pub(crate) high_watermark: Offset,
     pub(crate) log_start_offset: Offset,
+    /// False while its log is being opened: then nothing is said about it.
+    pub(crate) is_known: bool,
+    /// Whether another look would find nothing new, until the partition has news.
+    pub(crate) is_quiet: bool,
+}
+
+/// The link between a reader and one of its partitions. It outlives a request if that has a session.
+#[derive(Debug, Default)]
+pub(crate) struct Interest {
+    pub(crate) subscription: Option<Subscription>,
+    /// The last load of records that were not in the page cache.
+    pub(crate) load: Option<Box<Load>>,
+}
+
+impl Interest {
+    /// Whether a load is under way. Its end is news.
+    pub(crate) fn is_loading(&self) -> bool {
+        self.load.as_ref().is_some_and(|load| load.ended.get().is_none())
+    }
+
+    /// Whether the partition has had news of this level or a higher one since its last read.
+    pub(crate) fn has_changed(&self, least: Level) -> bool {
+        self.subscription.as_ref().is_none_or(|subscription| subscription.has_changed(least))
+    }
+}
+
+/// A read that brings records into the page cache, beside the requests. Dropping it gives it up.
+#[derive(Debug)]
+pub(crate) struct Load {
+    /// The first offset.
+    pub(crate) from: Offset,
+    /// Set at its end: whether the following records need the disk too.
+    pub(crate) ended: Arc<OnceLock<bool>>,
+    pub(crate) task: AbortHandle,
+}
+
+impl Drop for Load {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
 }
 
 /// How one request is served.
@@ -98,10 +148,38 @@ pub(crate) struct Outcome {
 pub(crate) struct Plan {
     /// The partitions to read, in this order.
     pub(crate) wanted: Vec<Wanted>,
+    /// For each of them: its number in `news`, and its link.
+    pub(crate) interests: Vec<(Slot, Interest)>,
+    /// Tells which partitions have changed, also those of the session that are not in the plan.
+    pub(crate) news: Arc<News>,
+    /// The lowest level of news that this request takes.
+    pub(crate) level: Level,
+    /// Whether the reader has no partitions at all.
+    pub(crate) is_empty: bool,
+    /// Dropped with the request's connection.
+    connection: Weak<()>,
     kind: Kind,
 }
 
 impl Plan {
+    fn full(wanted: Vec<Wanted>, connection: Weak<()>, kind: Kind) -> Self {
+        let interests = (0..).zip(&wanted).map(|(slot, _)| (slot, Interest::default())).collect();
+        Self {
+            is_empty: wanted.is_empty(),
+            wanted,
+            interests,
+            news: Arc::default(),
+            level: Level::Routine,
+            connection,
+            kind,
+        }
+    }
+
+    /// Whether the response may leave partitions out.
+    pub(crate) const fn is_incremental(&self) -> bool {
+        matches!(self.kind, Kind::Incremental { .. })
+    }
+
     /// The session id of a response without partitions.
     pub(crate) fn session_id(&self) -> i32 {
         match self.kind {
@@ -133,6 +211,18 @@ pub(crate) struct SessionRequest {
     pub(crate) uses_ids: bool,
     /// Whether the request is a follower's. Its session has priority over a consumer's.
     pub(crate) from_follower: bool,
+    pub(crate) read_committed: bool,
+    /// The time in which each partition is looked at, even without news.
+    pub(crate) review_ms: Millis,
+    /// The time for which routine news are collected, such as a high watermark without records.
+    pub(crate) routine_ms: Millis,
+}
+
+impl SessionRequest {
+    /// Whether both see the same records.
+    const fn reads_like(&self, other: &Self) -> bool {
+        self.from_follower == other.from_follower && self.read_committed == other.read_committed
+    }
 }
 
 /// All sessions of a node.
@@ -185,7 +275,7 @@ impl FetchSessions {
     pub fn counts(&self) -> SessionCounts {
         SessionCounts {
             sessions: self.sessions.len(),
-            partitions: self.sessions.values().map(|session| session.partitions.len()).sum(),
+            partitions: self.sessions.values().map(Session::len).sum(),
             evictions: self.evictions,
         }
     }
@@ -207,7 +297,7 @@ impl FetchSessions {
                 self.remove(request.id);
             }
             let kind = if request.epoch == FINAL_EPOCH { Kind::Sessionless } else { Kind::New };
-            return Ok(Plan { wanted: distinct(partitions), kind });
+            return Ok(Plan::full(distinct(partitions), Arc::downgrade(connection), kind));
         }
         let session =
             self.sessions.get_mut(&request.id).ok_or(ErrorCode::FetchSessionIdNotFound)?;
@@ -217,7 +307,7 @@ impl FetchSessions {
             }
             session.connection = Arc::downgrade(connection);
         }
-        if session.uses_ids != request.uses_ids {
+        if session.request.uses_ids != request.uses_ids {
             return Err(ErrorCode::FetchSessionTopicIdError);
         }
         if session.epoch != request.epoch {
@@ -233,16 +323,42 @@ impl FetchSessions {
             return Err(ErrorCode::FetchSessionIdNotFound);
         }
         session.epoch = next_epoch(session.epoch);
-        session.last_used = now;
-        let wanted =
-            session.partitions.iter().map(|remembered| remembered.wanted.clone()).collect();
-        Ok(Plan { wanted, kind: Kind::Incremental { id: request.id, next_epoch: session.epoch } })
+        let mut plan = Plan {
+            wanted: Vec::new(),
+            interests: Vec::new(),
+            news: session.news.clone(),
+            level: Level::Urgent,
+            is_empty: session.len() == 0,
+            connection: session.connection.clone(),
+            kind: Kind::Incremental { id: request.id, next_epoch: session.epoch },
+        };
+        session.begin(request, &mut plan, now);
+        Ok(plan)
+    }
+
+    /// The session of a plan, unless it has ended, or another request has changed it.
+    fn session_of(&mut self, plan: &Plan) -> Option<&mut Session> {
+        let Kind::Incremental { id, next_epoch } = plan.kind else { return None };
+        self.sessions.get_mut(&id).filter(|session| session.epoch == next_epoch)
+    }
+
+    /// Takes the news for a request that waits, and adds their partitions to its plan.
+    pub(crate) fn extend(&mut self, plan: &mut Plan, now: Millis) {
+        match self.session_of(plan) {
+            Some(session) => session.extend(plan, now),
+            None => plan.news.take(Level::Routine, drop),
+        }
+    }
+
+    /// Has each session look at all its partitions again, because permissions have changed.
+    pub fn review_all(&mut self) {
+        self.sessions.values_mut().for_each(|session| session.is_outdated = true);
     }
 
     /// The partitions of the plan that the response includes, and the session id. `outcomes` are in the plan's order.
     pub(crate) fn finish(
         &mut self,
-        plan: &Plan,
+        plan: &mut Plan,
         request: SessionRequest,
         outcomes: &[Outcome],
         now: Millis,
@@ -250,16 +366,11 @@ impl FetchSessions {
         match plan.kind {
             Kind::Sessionless => (INVALID_SESSION_ID, vec![true; outcomes.len()]),
             Kind::New => (self.remember(plan, request, outcomes, now), vec![true; outcomes.len()]),
-            Kind::Incremental { id, next_epoch } => {
-                let Some(session) = self.sessions.get_mut(&id) else {
-                    return (id, vec![true; outcomes.len()]);
-                };
-                // Another request has changed the session in the meantime, so this response is not remembered.
-                if session.epoch != next_epoch {
-                    return (id, vec![true; outcomes.len()]);
-                }
-                (id, session.update(outcomes))
-            }
+            Kind::Incremental { id, .. } => match self.session_of(plan) {
+                Some(session) => (id, session.update(plan, outcomes)),
+                // This response is not remembered.
+                None => (id, outcomes.iter().map(|outcome| outcome.is_known).collect()),
+            },
         }
     }
 
@@ -271,7 +382,7 @@ impl FetchSessions {
     /// Stores a new session if there is a slot for it. Returns its id, or 0.
     fn remember(
         &mut self,
-        plan: &Plan,
+        plan: &mut Plan,
         request: SessionRequest,
         outcomes: &[Outcome],
         now: Millis,
@@ -280,20 +391,32 @@ impl FetchSessions {
         {
             return INVALID_SESSION_ID;
         }
+        let weight: usize = plan.wanted.iter().map(Wanted::weight).sum();
+        self.remove_dead(self.weight + weight > self.weight_max, now);
         let id = loop {
             let id = (self.random)();
             if id > INVALID_SESSION_ID && !self.sessions.contains_key(&id) {
                 break id;
             }
         };
-        let session = Session::new(request, &plan.wanted, outcomes, now);
-        let weight = session.weight;
         if self.weight + weight > self.weight_max {
             return INVALID_SESSION_ID;
         }
         self.weight += weight;
-        self.sessions.insert(id, session);
+        self.sessions.insert(id, Session::new(request, plan, outcomes, now));
         id
+    }
+
+    /// Frees the memory of sessions that nobody ends: a client that gives up its first request never learns the id.
+    fn remove_dead(&mut self, is_short: bool, now: Millis) {
+        self.sessions.retain(|_, session| {
+            let is_dead = match is_short {
+                true => session.is_abandoned() || now - session.last_used > self.eviction_ms,
+                false => session.is_abandoned() && session.privileged,
+            };
+            self.weight -= if is_dead { session.weight } else { 0 };
+            !is_dead
+        });
     }
 
     fn remove(&mut self, id: i32) -> bool {
@@ -311,13 +434,13 @@ impl FetchSessions {
         let smaller = |session: &Session| {
             now - session.created > self.eviction_ms
                 && ((privileged && !session.privileged)
-                    || (privileged == session.privileged && session.partitions.len() < size))
+                    || (privileged == session.privileged && session.len() < size))
         };
         let victim = self
             .sessions
             .iter()
             .filter(|(_, session)| stale(session) || smaller(session))
-            .min_by_key(|(_, session)| (session.last_used, session.partitions.len()))
+            .min_by_key(|(_, session)| (session.last_used, session.len()))
             .map(|(id, _)| *id);
         let has_room = victim.is_some_and(|id| self.remove(id));
         self.evictions += u64::from(has_room);
@@ -351,7 +474,7 @@ impl Wanted {
             TopicRef::Id(_) => 0,
             TopicRef::Name(name) => name.len(),
         };
-        size_of::<Remembered>() + name
+        size_of::<Remembered>() + OVERHEAD + name
     }
 
     /// Whether the reader is a follower that names its last epoch, to truncate on fetch (KIP-595).

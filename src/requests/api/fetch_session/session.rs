@@ -1,20 +1,30 @@
-//! One fetch session: its partitions, their order, and the state that the client knows. Other sessions and the order of
-//! requests are handled in the module above.
+//! One fetch session: its partitions, their order, the state that the client knows, and which of them need a look.
+//! Other sessions and the order of requests are handled in the module above.
 
-use std::collections::{HashMap, HashSet};
-use std::sync::Weak;
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
 
-use super::{INITIAL_EPOCH, Outcome, SessionRequest, TopicRef, Wanted};
+use super::{INITIAL_EPOCH, Interest, Outcome, Plan, SessionRequest, TopicRef, Wanted};
+use crate::log::news::{Level, News, Slot};
 use crate::types::{Millis, Offset, PartitionId};
+
+/// The memory of a partition beside [`Remembered`], in bytes: its key, and its subscription.
+pub(super) const OVERHEAD: usize = 128;
 
 /// A partition of a session, with the state in the last response.
 #[derive(Debug)]
 pub(super) struct Remembered {
-    pub(super) wanted: Wanted,
-    pub(super) high_watermark: Offset,
-    pub(super) log_start_offset: Offset,
+    wanted: Wanted,
+    high_watermark: Offset,
+    log_start_offset: Offset,
     /// The last response had an error, so the end of the error must be reported.
-    pub(super) error: bool,
+    error: bool,
+    /// Its place in the reading order. Partitions that had records go to the end, so that none starves.
+    turn: u64,
+    /// Whether it is in [`Session::due`].
+    is_due: bool,
+    /// Empty while a request has it.
+    interest: Interest,
 }
 
 /// One session.
@@ -22,45 +32,107 @@ pub(super) struct Remembered {
 pub(super) struct Session {
     /// The epoch of the next request.
     pub(super) epoch: i32,
-    /// Whether its requests name topics by id. A client that changes this must start a new session.
-    pub(super) uses_ids: bool,
+    /// The last request. If a client changes `uses_ids`, it must start a new session.
+    pub(super) request: SessionRequest,
     /// Whether it belongs to a follower.
     pub(super) privileged: bool,
     /// Dropped with the last connection that used the session; empty before the second request.
     pub(super) connection: Weak<()>,
+    /// Dropped with the connection of the first request.
+    first_connection: Weak<()>,
     /// The time of the last request. After the eviction time the session can be replaced.
     pub(super) last_used: Millis,
     /// The start of the session. For the eviction time it is protected from sessions with a higher priority.
     pub(super) created: Millis,
-    /// In reading order. Partitions that had records go to the end, so that none starves.
-    pub(super) partitions: Vec<Remembered>,
-    /// Their memory, in bytes.
+    /// The memory of its partitions, in bytes.
     pub(super) weight: usize,
+    /// Whether the next request looks at all partitions.
+    pub(super) is_outdated: bool,
+    pub(super) news: Arc<News>,
+    /// By slot; none for a forgotten one. At most half of them are.
+    partitions: Vec<Option<Remembered>>,
+    free: Vec<Slot>,
+    slots: HashMap<(TopicRef, PartitionId), Slot>,
+    /// The partitions that the next request looks at, or that the present one does.
+    due: Vec<Slot>,
+    next_turn: u64,
+    /// When a request has last taken routine news.
+    took_routine: Millis,
+    /// The next slot of the regular review, and the partitions that it owes.
+    review: (usize, f64),
 }
 
 impl Session {
     /// The session after the response to its first request.
     pub(super) fn new(
         request: SessionRequest,
-        wanted: &[Wanted],
+        plan: &mut Plan,
         outcomes: &[Outcome],
         now: Millis,
     ) -> Self {
-        let partitions = wanted.iter().zip(outcomes).map(|(wanted, outcome)| Remembered {
-            wanted: wanted.clone(),
-            high_watermark: outcome.high_watermark,
-            log_start_offset: outcome.log_start_offset,
-            error: outcome.error,
-        });
-        Self {
+        let mut session = Self {
             epoch: next_epoch(INITIAL_EPOCH),
-            uses_ids: request.uses_ids,
+            request,
             privileged: request.from_follower,
             connection: Weak::new(),
+            first_connection: plan.connection.clone(),
             last_used: now,
             created: now,
-            partitions: partitions.collect(),
-            weight: wanted.iter().map(Wanted::weight).sum(),
+            weight: 0,
+            is_outdated: false,
+            news: plan.news.clone(),
+            partitions: Vec::with_capacity(plan.wanted.len()),
+            free: Vec::new(),
+            slots: HashMap::with_capacity(plan.wanted.len()),
+            due: Vec::new(),
+            next_turn: 0,
+            took_routine: now,
+            review: (0, 0.0),
+        };
+        plan.wanted.iter().for_each(|wanted| session.add(wanted.clone()));
+        session.update(plan, outcomes);
+        session
+    }
+
+    /// The number of its partitions.
+    pub(super) fn len(&self) -> usize {
+        self.slots.len()
+    }
+
+    /// Whether its connections are closed. Few clients ever come back to such a session, and no follower does.
+    pub(super) fn is_abandoned(&self) -> bool {
+        self.connection.strong_count() == 0 && self.first_connection.strong_count() == 0
+    }
+
+    fn get(&mut self, slot: Slot) -> Option<&mut Remembered> {
+        self.partitions.get_mut(slot as usize)?.as_mut()
+    }
+
+    fn add(&mut self, wanted: Wanted) {
+        let slot = self.free.pop().unwrap_or_else(|| {
+            self.partitions.push(None);
+            // The memory of sessions has a limit far below.
+            self.partitions.len() as Slot - 1
+        });
+        self.weight += wanted.weight();
+        self.slots.insert((wanted.topic.clone(), wanted.partition), slot);
+        self.next_turn += 1;
+        self.partitions[slot as usize] = Some(Remembered {
+            wanted,
+            high_watermark: -1,
+            log_start_offset: -1,
+            error: false,
+            turn: self.next_turn,
+            is_due: false,
+            interest: Interest::default(),
+        });
+        self.mark(slot);
+    }
+
+    /// Has a partition looked at.
+    fn mark(&mut self, slot: Slot) {
+        if self.get(slot).is_some_and(|known| !std::mem::replace(&mut known.is_due, true)) {
+            self.due.push(slot);
         }
     }
 
@@ -70,70 +142,106 @@ impl Session {
         partitions: Vec<Wanted>,
         forgotten: &[(TopicRef, PartitionId)],
     ) {
-        // The usual case: a request without changes.
-        if partitions.is_empty() && forgotten.is_empty() {
-            return;
-        }
-        let mut places: HashMap<_, _> = self
-            .partitions
-            .iter()
-            .enumerate()
-            .map(|(place, known)| ((known.wanted.topic.clone(), known.wanted.partition), place))
-            .collect();
         for wanted in partitions {
-            match places.get(&(wanted.topic.clone(), wanted.partition)) {
-                Some(&place) => self.partitions[place].wanted = wanted,
-                None => {
-                    places.insert((wanted.topic.clone(), wanted.partition), self.partitions.len());
-                    let (high_watermark, log_start_offset) = (-1, -1);
-                    self.weight += wanted.weight();
-                    self.partitions.push(Remembered {
-                        wanted,
-                        high_watermark,
-                        log_start_offset,
-                        error: false,
-                    });
-                }
+            let Some(&slot) = self.slots.get(&(wanted.topic.clone(), wanted.partition)) else {
+                self.add(wanted);
+                continue;
+            };
+            self.mark(slot);
+            if let Some(known) = self.get(slot) {
+                known.wanted = wanted;
             }
         }
+        for slot in forgotten.iter().filter_map(|key| self.slots.remove(key)) {
+            let known = self.partitions[slot as usize].take();
+            self.weight -= known.map_or(0, |known| known.wanted.weight());
+            self.free.push(slot);
+        }
         if !forgotten.is_empty() {
-            let forgotten: HashSet<_> = forgotten.iter().map(|(topic, id)| (topic, *id)).collect();
-            self.partitions.retain(|known| {
-                !forgotten.contains(&(&known.wanted.topic, known.wanted.partition))
-            });
-            self.weight = self.partitions.iter().map(|known| known.wanted.weight()).sum();
+            self.due.retain(|slot| self.partitions[*slot as usize].is_some());
+        }
+        if self.free.len() > self.len() {
+            self.compact();
         }
     }
 
-    /// Returns which partitions have changed, and remembers their new state.
-    pub(super) fn update(&mut self, outcomes: &[Outcome]) -> Vec<bool> {
-        debug_assert_eq!(self.partitions.len(), outcomes.len(), "a plan that is not of this epoch");
-        let mut included = Vec::with_capacity(outcomes.len());
-        for (known, outcome) in self.partitions.iter_mut().zip(outcomes) {
-            let changed = outcome.records_bytes > 0
-                || outcome.error
-                || known.error
-                || known.high_watermark != outcome.high_watermark
-                || known.log_start_offset != outcome.log_start_offset;
-            known.high_watermark = outcome.high_watermark;
-            known.log_start_offset = outcome.log_start_offset;
-            known.error = outcome.error;
-            included.push(changed);
+    /// Frees the slots of forgotten partitions. The others get new ones, and subscribe again.
+    fn compact(&mut self) {
+        self.partitions.retain(Option::is_some);
+        self.partitions.shrink_to_fit();
+        (self.slots, self.free, self.due) = Default::default();
+        (self.news, self.is_outdated) = (Arc::default(), true);
+        for (slot, known) in (0..).zip(self.partitions.iter_mut().flatten()) {
+            (known.is_due, known.interest) = (false, Interest::default());
+            self.slots.insert((known.wanted.topic.clone(), known.wanted.partition), slot);
         }
-        self.rotate(outcomes);
+    }
+
+    /// Begins a request: puts the partitions that need a look into its plan.
+    pub(super) fn begin(&mut self, request: SessionRequest, plan: &mut Plan, now: Millis) {
+        let len = self.partitions.len();
+        let share = (now - self.last_used).max(0) as f64 / request.review_ms.max(1) as f64;
+        let (next, owed) = (self.review.0, self.review.1 + share * len as f64);
+        let is_outdated =
+            std::mem::take(&mut self.is_outdated) || !request.reads_like(&self.request);
+        let count = if is_outdated { len } else { len.min(owed as usize) };
+        (next..next + count).for_each(|at| self.mark((at % len) as Slot));
+        self.review = ((next + count) % len.max(1), owed.fract());
+        (self.request, self.last_used) = (request, now);
+        self.extend(plan, now);
+    }
+
+    /// Adds the partitions to a plan that have news, and are not in it yet.
+    pub(super) fn extend(&mut self, plan: &mut Plan, now: Millis) {
+        if now - self.took_routine >= self.request.routine_ms {
+            (plan.level, self.took_routine) = (Level::Routine, now);
+        }
+        plan.news.take(plan.level, |slot| self.mark(slot));
+        let Some(more) = self.due.get_mut(plan.wanted.len()..) else { return };
+        more.sort_unstable_by_key(|slot| {
+            self.partitions[*slot as usize].as_ref().map(|it| it.turn)
+        });
+        for &slot in &*more {
+            if let Some(known) = &mut self.partitions[slot as usize] {
+                plan.wanted.push(known.wanted.clone());
+                plan.interests.push((slot, std::mem::take(&mut known.interest)));
+            }
+        }
+    }
+
+    /// Returns which partitions of the plan have changed, and remembers their new state.
+    pub(super) fn update(&mut self, plan: &mut Plan, outcomes: &[Outcome]) -> Vec<bool> {
+        debug_assert_eq!(self.due.len(), outcomes.len(), "a plan that is not of this epoch");
+        self.due.clear();
+        let mut included = Vec::with_capacity(outcomes.len());
+        for ((slot, interest), outcome) in plan.interests.drain(..).zip(outcomes) {
+            let Some(known) = &mut self.partitions[slot as usize] else { continue };
+            // News that came after its last read may have been taken from the list already.
+            known.is_due = !outcome.is_quiet || interest.has_changed(plan.level);
+            self.due.extend(known.is_due.then_some(slot));
+            known.interest = interest;
+            if outcome.records_bytes > 0 {
+                self.next_turn += 1;
+                known.turn = self.next_turn;
+            }
+            included.push(outcome.is_known && known.tell(outcome));
+        }
         included
     }
+}
 
-    /// Moves partitions that had records behind those that had none.
-    fn rotate(&mut self, outcomes: &[Outcome]) {
-        if self.partitions.len() > 1 {
-            let partitions = std::mem::take(&mut self.partitions);
-            let (full, empty): (Vec<_>, Vec<_>) = partitions
-                .into_iter()
-                .zip(outcomes)
-                .partition(|(_, outcome)| outcome.records_bytes > 0);
-            self.partitions = empty.into_iter().chain(full).map(|(known, _)| known).collect();
-        }
+impl Remembered {
+    /// Remembers the state of a response. True if the client does not know it yet.
+    fn tell(&mut self, outcome: &Outcome) -> bool {
+        let changed = outcome.records_bytes > 0
+            || outcome.error
+            || self.error
+            || self.high_watermark != outcome.high_watermark
+            || self.log_start_offset != outcome.log_start_offset;
+        self.high_watermark = outcome.high_watermark;
+        self.log_start_offset = outcome.log_start_offset;
+        self.error = outcome.error;
+        changed
     }
 }
 

@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicI32, Ordering};
 
 use super::*;
+use crate::log::waiters::{Waiters, Watch};
 
 /// Ids in order instead of random ones.
 fn next_id() -> i32 {
@@ -26,31 +27,44 @@ fn wanted(partition: PartitionId, fetch_offset: Offset) -> Wanted {
 #[test]
 fn sessions_take_no_more_memory_than_is_set_aside_for_them() {
     let mut sessions = FetchSessions::new(1_000, 120_000, next_id);
-    sessions.weight_max = 25 * (size_of::<Remembered>() + 1_000);
+    sessions.weight_max = 25 * (size_of::<Remembered>() + OVERHEAD + 1_000);
     let long = |n: usize| Wanted {
         topic: TopicRef::Name(format!("{n:01000}").into()),
         ..wanted(n as PartitionId, 0)
     };
-    let asked = |id, epoch| SessionRequest { id, epoch, uses_ids: false, from_follower: false };
-    let mut made = Vec::new();
+    let (mut made, open) = (Vec::new(), any());
     for round in 0..4 {
         let partitions: Vec<_> = (0..10).map(|n| long(round * 10 + n)).collect();
-        let plan = sessions.begin(asked(0, 0), partitions, &[], &any(), 0).unwrap();
+        let mut plan = sessions.begin(request(0, 0), partitions, &[], &open, 0).unwrap();
         let outcomes = vec![outcome(0, 0); plan.wanted.len()];
-        made.push(sessions.finish(&plan, asked(0, 0), &outcomes, 0).0);
+        made.push(sessions.finish(&mut plan, request(0, 0), &outcomes, 0).0);
     }
     assert!(made[0] > 0 && made[1] > 0 && made[2] == 0 && made[3] == 0, "{made:?}");
     // A session that grows beyond the limit ends, and its memory is free again.
     let more: Vec<_> = (0..10).map(|n| long(100 + n)).collect();
-    let grown = sessions.begin(asked(made[0], 1), more, &[], &any(), 0);
+    let grown = sessions.begin(request(made[0], 1), more, &[], &any(), 0);
     assert_eq!(grown.unwrap_err(), ErrorCode::FetchSessionIdNotFound);
     assert_eq!((sessions.len(), sessions.weight * 5), (1, sessions.weight_max * 2));
     // Removed partitions need no memory.
     let forgotten: Vec<_> = (10..15).map(|n| (long(n).topic, long(n).partition)).collect();
-    sessions.begin(asked(made[1], 1), Vec::new(), &forgotten, &any(), 0).unwrap();
+    sessions.begin(request(made[1], 1), Vec::new(), &forgotten, &any(), 0).unwrap();
     assert_eq!(sessions.weight * 5, sessions.weight_max);
-    sessions.begin(asked(made[1], FINAL_EPOCH), Vec::new(), &[], &any(), 0).unwrap();
+    sessions.begin(request(made[1], FINAL_EPOCH), Vec::new(), &[], &any(), 0).unwrap();
     assert_eq!((sessions.len(), sessions.weight), (0, 0));
+}
+
+#[test]
+fn abandoned_sessions_leave_their_memory_to_new_ones() {
+    for (from_follower, kept) in [(true, 1), (false, 2)] {
+        let mut sessions = FetchSessions::new(1_000, 120_000, next_id);
+        sessions.weight_max = 2 * wanted(0, 0).weight();
+        let first = SessionRequest { from_follower, ..request(0, 0) };
+        for _ in 0..10 {
+            let mut plan = sessions.begin(first, vec![wanted(0, 0)], &[], &any(), 0).unwrap();
+            assert!(sessions.finish(&mut plan, first, &[outcome(0, 0)], 0).0 > 0);
+        }
+        assert_eq!((sessions.len(), sessions.weight), (kept, kept * wanted(0, 0).weight()));
+    }
 }
 
 /// A connection that is used once.
@@ -59,27 +73,43 @@ fn any() -> Arc<()> {
 }
 
 fn outcome(records_bytes: usize, high_watermark: Offset) -> Outcome {
-    Outcome { error: false, records_bytes, high_watermark, log_start_offset: 0 }
+    Outcome {
+        error: false,
+        records_bytes,
+        high_watermark,
+        log_start_offset: 0,
+        is_known: true,
+        is_quiet: false,
+    }
 }
 
 fn request(id: i32, epoch: i32) -> SessionRequest {
-    SessionRequest { id, epoch, uses_ids: false, from_follower: false }
+    SessionRequest {
+        id,
+        epoch,
+        uses_ids: false,
+        from_follower: false,
+        read_committed: false,
+        review_ms: 5_000,
+        routine_ms: 0,
+    }
 }
 
 #[test]
 fn a_session_includes_only_changed_partitions() {
     let mut sessions = FetchSessions::new(10, 1_000, next_id);
     let first = request(0, 0);
-    let plan =
+    let mut plan =
         sessions.begin(first, vec![wanted(0, 0), wanted(1, 0)], &[], &any(), 0).expect("new");
-    let (id, included) = sessions.finish(&plan, first, &[outcome(10, 5), outcome(0, 5)], 0);
+    let (id, included) = sessions.finish(&mut plan, first, &[outcome(10, 5), outcome(0, 5)], 0);
     assert!(id > 0 && included == [true, true]);
 
     let second = request(id, 1);
-    let plan = sessions.begin(second, vec![wanted(0, 5)], &[], &any(), 1).expect("known");
+    let mut plan = sessions.begin(second, vec![wanted(0, 5)], &[], &any(), 1).expect("known");
     assert_eq!(plan.wanted.len(), 2);
-    let (_, included) = sessions.finish(&plan, second, &[outcome(0, 5), outcome(3, 6)], 1);
-    assert_eq!(included, [false, true]);
+    assert_eq!(plan.wanted[0].partition, 1, "the one that had records comes last");
+    let (_, included) = sessions.finish(&mut plan, second, &[outcome(3, 6), outcome(0, 5)], 1);
+    assert_eq!(included, [true, false]);
 
     assert_eq!(
         sessions.begin(request(id, 1), vec![], &[], &any(), 2).err(),
@@ -107,22 +137,23 @@ fn a_session_includes_only_changed_partitions() {
 fn partitions_changed_by_a_concurrent_request_are_included_again() {
     let mut sessions = FetchSessions::new(10, 120_000, next_id);
     let first = request(0, 0);
-    let plan = sessions.begin(first, vec![wanted(0, 0)], &[], &any(), 0).expect("new");
-    let (id, _) = sessions.finish(&plan, first, &[outcome(0, 5)], 0);
-    let slow = sessions.begin(request(id, 1), vec![], &[], &any(), 1).expect("known");
+    let mut plan = sessions.begin(first, vec![wanted(0, 0)], &[], &any(), 0).expect("new");
+    let (id, _) = sessions.finish(&mut plan, first, &[outcome(0, 5)], 0);
+    let mut slow = sessions.begin(request(id, 1), vec![], &[], &any(), 1).expect("known");
     // As many partitions as before, and one that is new.
     let gone = [(TopicRef::Name("t".into()), 0)];
-    let fast = sessions.begin(request(id, 2), vec![wanted(1, 0)], &gone, &any(), 2).expect("known");
-    assert_eq!(sessions.finish(&slow, request(id, 1), &[outcome(0, 9)], 3), (id, vec![true]));
-    assert_eq!(sessions.finish(&fast, request(id, 2), &[outcome(0, 9)], 3), (id, vec![true]));
+    let mut fast =
+        sessions.begin(request(id, 2), vec![wanted(1, 0)], &gone, &any(), 2).expect("known");
+    assert_eq!(sessions.finish(&mut slow, request(id, 1), &[outcome(0, 9)], 3), (id, vec![true]));
+    assert_eq!(sessions.finish(&mut fast, request(id, 2), &[outcome(0, 9)], 3), (id, vec![true]));
 }
 
 #[test]
 fn a_session_is_used_by_one_connection_at_a_time() {
     let mut sessions = FetchSessions::new(10, 1_000, next_id);
     let (first, second) = (any(), any());
-    let plan = sessions.begin(request(0, 0), vec![wanted(0, 0)], &[], &first, 0).expect("new");
-    let (id, _) = sessions.finish(&plan, request(0, 0), &[outcome(0, 5)], 0);
+    let mut plan = sessions.begin(request(0, 0), vec![wanted(0, 0)], &[], &first, 0).expect("new");
+    let (id, _) = sessions.finish(&mut plan, request(0, 0), &[outcome(0, 5)], 0);
     let mut next = |epoch, connection: &Arc<()>| {
         sessions.begin(request(id, epoch), vec![], &[], connection, 0).err()
     };
@@ -137,9 +168,9 @@ fn a_session_is_used_by_one_connection_at_a_time() {
 fn slots_are_bounded() {
     let mut sessions = FetchSessions::new(1, 1_000, next_id);
     let open = |sessions: &mut FetchSessions, now| {
-        let plan =
+        let mut plan =
             sessions.begin(request(0, 0), vec![wanted(0, 0)], &[], &any(), now).expect("new");
-        sessions.finish(&plan, request(0, 0), &[outcome(0, 0)], now).0
+        sessions.finish(&mut plan, request(0, 0), &[outcome(0, 0)], now).0
     };
     assert!(open(&mut sessions, 0) > 0);
     assert_eq!(open(&mut sessions, 500), INVALID_SESSION_ID);
@@ -158,4 +189,73 @@ fn a_partition_that_is_named_twice_is_read_once() {
             once
         );
     }
+}
+
+/// A session of a thousand idle partitions, whose requests are served as the handler would.
+struct Wide {
+    sessions: FetchSessions,
+    partitions: Vec<Arc<Waiters>>,
+    place: (i32, i32),
+}
+
+impl Wide {
+    fn new() -> Self {
+        let sessions = FetchSessions::new(1, 1_000, next_id);
+        let mut wide = Self {
+            sessions,
+            partitions: (0..1_000).map(|_| Arc::default()).collect(),
+            place: (0, 0),
+        };
+        assert_eq!(wide.fetch((0..1_000).map(|at| wanted(at, 0)).collect(), &[], 0).len(), 1_000);
+        wide
+    }
+
+    /// The partitions that one request looks at.
+    fn fetch(
+        &mut self,
+        named: Vec<Wanted>,
+        forgotten: &[(TopicRef, PartitionId)],
+        now: Millis,
+    ) -> Vec<PartitionId> {
+        let request = request(self.place.0, self.place.1);
+        let mut plan = self.sessions.begin(request, named, forgotten, &any(), now).unwrap();
+        for (wanted, (slot, interest)) in plan.wanted.iter().zip(&mut plan.interests) {
+            let waiters = &self.partitions[wanted.partition as usize];
+            let subscribe = || Subscription::new(waiters, Watch::HighWatermark, &plan.news, *slot);
+            interest.subscription.get_or_insert_with(subscribe).begin_read();
+        }
+        let quiet = vec![Outcome { is_quiet: true, ..outcome(0, 0) }; plan.wanted.len()];
+        self.place = (self.sessions.finish(&mut plan, request, &quiet, now).0, self.place.1 + 1);
+        plan.wanted.iter().map(|wanted| wanted.partition).collect()
+    }
+}
+
+#[test]
+fn a_request_looks_only_at_partitions_that_it_names_or_that_have_news() {
+    let mut wide = Wide::new();
+    assert_eq!(wide.fetch(vec![], &[], 0), [0; 0]);
+    wide.partitions[700].moved(Watch::HighWatermark, 1);
+    wide.partitions[20].changed();
+    assert_eq!(wide.fetch(vec![wanted(300, 1)], &[], 0), [20, 300, 700]);
+    assert_eq!(wide.fetch(vec![], &[], 0), [0; 0]);
+    wide.sessions.review_all();
+    assert_eq!(wide.fetch(vec![], &[], 0).len(), 1_000);
+}
+
+#[test]
+fn idle_partitions_are_reviewed_a_few_at_a_time() {
+    let mut wide = Wide::new();
+    let looks: Vec<_> = (1..=8).map(|at| wide.fetch(vec![], &[], at * 625)).collect();
+    assert!(looks.iter().all(|look| look.len() == 125));
+    assert_eq!(looks.concat(), (0..1_000).collect::<Vec<_>>());
+}
+
+#[test]
+fn news_reach_a_session_that_has_forgotten_most_of_its_partitions() {
+    let mut wide = Wide::new();
+    let forgotten: Vec<_> = (0..998).map(|at| (TopicRef::Name("t".into()), at)).collect();
+    assert_eq!(wide.fetch(vec![], &forgotten, 0), [998, 999]);
+    assert!(wide.partitions[0].is_empty(), "its subscription has ended");
+    wide.partitions[999].moved(Watch::HighWatermark, 1);
+    assert_eq!(wide.fetch(vec![], &[], 0), [999]);
 }

@@ -29,6 +29,7 @@ pub(crate) async fn handle(call: Call, request: DescribeLogDirsRequest) -> Descr
     }
     let mut response = DescribeLogDirsResponse::default();
     let Some(logs) = &call.context.logs else { return response };
+    troubles::look_for_room(&call.context).await;
     let wanted = request.topics.as_deref().map(by_name);
     let is_wanted = |replica: &Replica| is_wanted(replica, wanted.as_ref());
     let replicas = call.context.partitions.all();
@@ -87,7 +88,7 @@ async fn describe(
         };
     }
     let mut topics: BTreeMap<String, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
-    for (replica, size) in sizes(logs, replicas).await {
+    for (replica, size) in sizes(logs, dir, replicas).await {
         topics.entry(replica.name.topic.clone()).or_default().push(DescribeLogDirsPartition {
             partition_index: replica.name.partition,
             partition_size: i64::try_from(size).unwrap_or(i64::MAX),
@@ -96,7 +97,7 @@ async fn describe(
     }
     for moving in coming {
         let replica = &moving.replica;
-        let Ok(view) = replica.view().await else { continue };
+        let Ok(Ok(view)) = replica.device().unless_stuck(replica.view()).await else { continue };
         topics.entry(replica.name.topic.clone()).or_default().push(DescribeLogDirsPartition {
             partition_index: replica.name.partition,
             partition_size: i64::try_from(moving.view().size()).unwrap_or(i64::MAX),
@@ -109,33 +110,45 @@ async fn describe(
         partitions.sort_unstable_by_key(|partition| partition.partition_index);
         DescribeLogDirsTopic { name, partitions, ..Default::default() }
     };
-    let (total_bytes, free_bytes) = volume(dir);
-    let usable_bytes = if dir.room().look_whether_full() { 0 } else { free_bytes };
+    let path = dir.path().to_owned();
+    let (total_bytes, free_bytes) =
+        dir.device().run(move || volume(&path)).await.unwrap_or((-1, -1));
+    let usable_bytes = if dir.room().was_full() { 0 } else { free_bytes };
     let topics = topics.into_iter().map(topic).collect();
     DescribeLogDirsResult { log_dir, topics, total_bytes, usable_bytes, ..Default::default() }
 }
 
 /// The replicas' sizes in bytes, without those whose log cannot be read. A log that is not open stays so: the sizes of
 /// its files are read one partition after the other, on another thread.
-async fn sizes(logs: &Arc<LogManager>, replicas: Vec<Arc<Replica>>) -> Vec<(Arc<Replica>, u64)> {
+async fn sizes(
+    logs: &Arc<LogManager>,
+    dir: &LogDir,
+    replicas: Vec<Arc<Replica>>,
+) -> Vec<(Arc<Replica>, u64)> {
+    let (mut sized, mut resting) = (Vec::new(), Vec::new());
+    for replica in replicas {
+        match replica.open_view() {
+            Some(view) => sized.push((replica, view.size())),
+            None if replica.is_offline() => {}
+            None => resting.push(replica),
+        }
+    }
     let logs = logs.clone();
-    let looking = crate::blocking::spawn_blocking(move || {
-        let size = |replica: &Replica| match replica.open_view() {
-            Some(view) => Some(view.size()),
-            None if replica.is_offline() => None,
-            None => logs.size_at_rest(replica.log_dir(), &replica.name).ok(),
+    let looking = dir.device().run(move || {
+        let size = |one: Arc<Replica>| {
+            Some((one.clone(), logs.size_at_rest(one.log_dir(), &one.name).ok()?))
         };
-        let sized = replicas.into_iter().map(|replica| (size(&replica), replica));
-        sized.filter_map(|(size, replica)| Some((replica, size?))).collect()
+        resting.into_iter().filter_map(size).collect::<Vec<_>>()
     });
-    looking.await.unwrap_or_default()
+    sized.extend(looking.await.unwrap_or_default());
+    sized
 }
 
 /// The size and the free space of the volume; −1 if they are not known.
-fn volume(dir: &LogDir) -> (i64, i64) {
+fn volume(dir: &Path) -> (i64, i64) {
     let bytes =
         |blocks: u64, size: u64| i64::try_from(blocks.saturating_mul(size)).unwrap_or(i64::MAX);
-    match rustix::fs::statvfs(dir.path()) {
+    match rustix::fs::statvfs(dir) {
         Ok(volume) => {
             (bytes(volume.f_blocks, volume.f_frsize), bytes(volume.f_bavail, volume.f_frsize))
         }

@@ -30,6 +30,9 @@ pub(crate) async fn handle(call: Call, request: DescribeQuorumRequest) -> Descri
     if !is_metadata_log(&request) {
         return refuse_each(&request, ErrorCode::UnknownTopicOrPartition);
     }
+    if !call.context.config.load().is_broker() {
+        troubles::look_for_room(&call.context).await;
+    }
     let local = async |_: &ControllerHandle| match call.context.quorum.describe().await {
         Ok(description) => Ok(with_healer(describe(&description, &call), &request, &call)),
         // The quorum has just elected another leader.

@@ -9,8 +9,8 @@
 //!
 //! 1. `FetchSessions::begin` determines the partitions to read, from the session or from the request alone.
 //! 2. A client over its quota gets a response without partitions, and `throttle_time_ms`.
-//! 3. [`fetch_read::gather`] reads until there are `min_bytes`, or an error, or a reader whose log has diverged: those
-//!    are reported at once.
+//! 3. [`fetch_rounds::gather`] reads until there are `min_bytes`, or an error, or a reader whose log has diverged:
+//!    those are reported at once.
 //! 4. The bytes are charged to the client's quota.
 //! 5. `FetchSessions::finish` selects the partitions of the response: with a session only those that have changed.
 //! 6. [`fetch_answer::build`] encodes the response.
@@ -35,7 +35,8 @@ use bytes::Bytes;
 use super::fetch_answer;
 use super::fetch_follower::Follower;
 use super::fetch_nearby;
-use super::fetch_read::{self, Limits, Read};
+use super::fetch_read::{Limits, Read};
+use super::fetch_rounds;
 use crate::api::answer::{Answer, Pending};
 use crate::api::context::Call;
 use crate::api::fetch_session::{Plan, SessionRequest, TopicRef, Wanted};
@@ -54,6 +55,11 @@ use crate::wire::messages::fetch::{
 /// The high watermark of a partition that was not read.
 const NO_OFFSET: Offset = -1;
 
+/// The longest time for which a session does not look at an idle partition.
+const REVIEW_MS: Millis = 5_000;
+/// How long a follower's high watermark waits for records to travel with. Alone it costs as much as a record.
+const ROUTINE_MS: Millis = 100;
+
 /// Starts a fetch request.
 pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     let request: FetchRequest = decode(&call, reader)?;
@@ -61,7 +67,8 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
         let answer = refuse_all(&call, &request, code);
         return Ok(Box::pin(async move { answer }));
     }
-    let (session, limits) = (session_request(&call, &request), limits(&call, &request));
+    let limits = limits(&call, &request);
+    let session = session_request(&call, &request, &limits);
     let (wanted, forgotten) = (wanted(&call, &request), forgotten(&call, &request));
     call.session.by_follower.store(session.from_follower, Ordering::Relaxed);
     let explains_gaps = gap::is_asked(&request);
@@ -84,7 +91,7 @@ async fn serve(
     call: &Call,
     limits: Limits,
     session: SessionRequest,
-    plan: Plan,
+    mut plan: Plan,
     explains_gaps: bool,
 ) -> Answer {
     if limits.follower.is_none()
@@ -92,7 +99,7 @@ async fn serve(
     {
         return nothing_yet(call, &plan, throttle_ms);
     }
-    let mut reads = fetch_read::gather(call, &plan.wanted, &limits).await;
+    let mut reads = fetch_rounds::gather(call, &mut plan, &limits).await;
     for (read, wanted) in reads.iter_mut().zip(plan.wanted.iter()).filter(|_| explains_gaps) {
         if read.slices.is_empty() && read.error().is_none() {
             gap::attach(&mut read.data, read.gap_end.max(wanted.fetch_offset));
@@ -106,7 +113,7 @@ async fn serve(
     let outcomes: Vec<_> = reads.iter().map(Read::outcome).collect();
     let now = call.context.clock.monotonic();
     let (session_id, included) =
-        call.context.fetch_sessions.lock().finish(&plan, session, &outcomes, now);
+        call.context.fetch_sessions.lock().finish(&mut plan, session, &outcomes, now);
     fetch_answer::build(call, session_id, &plan.wanted, reads, &included)
 }
 
@@ -170,14 +177,24 @@ fn refuse_all(call: &Call, request: &FetchRequest, code: ErrorCode) -> Answer {
     frame::<FetchRequest>(call.head(), &response)
 }
 
-fn session_request(call: &Call, request: &FetchRequest) -> SessionRequest {
+fn session_request(call: &Call, request: &FetchRequest, limits: &Limits) -> SessionRequest {
     let (id, epoch) =
         if call.version >= 7 { (request.session_id, request.session_epoch) } else { (0, -1) };
+    let config = call.context.config.load();
     SessionRequest {
         id,
         epoch,
         uses_ids: call.version >= 13,
-        from_follower: follower(call, request).is_some(),
+        from_follower: limits.follower.is_some(),
+        read_committed: limits.read_committed,
+        // A follower counts as caught up until its last report, and must not be near the limit by that.
+        review_ms: REVIEW_MS.min(config.replica_lag_time_max_ms() / 6),
+        // Consumers that read from a follower wait for its high watermark.
+        routine_ms: if limits.follower.is_some() && !config.has_rack_aware_selector() {
+            ROUTINE_MS
+        } else {
+            0
+        },
     }
 }
 

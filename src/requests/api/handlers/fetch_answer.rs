@@ -172,7 +172,6 @@ fn unreadable(data: &PartitionData) -> PartitionData {
 #[cfg(test)]
 mod tests {
     use std::io;
-    use std::os::unix::fs::FileExt;
     use std::sync::Arc;
 
     use super::*;
@@ -253,7 +252,7 @@ mod tests {
                 Part::File(FilePiece { file, position, len }) => {
                     let from = bytes.len();
                     bytes.resize(from + len, 0);
-                    file.read_exact_at(&mut bytes[from..], position).unwrap();
+                    assert_eq!(file.read_at(&mut bytes[from..], position).unwrap(), len);
                 }
             }
         }

@@ -45,7 +45,7 @@ pub(super) fn resolve(
     match diskless.resolve_cached(&stored, (limit.min(left), min_one)) {
         Ok(Resolved { batches, is_loading, .. }) if batches.is_empty() => {
             // New records of this partition are no reason for another round.
-            (read.view, read.is_behind) = (None, false);
+            (read.end, read.is_behind) = (None, false);
             read.counted = if is_loading { 0 } else { limit };
             if is_loading {
                 (read.source, read.withheld) = (Source::Remote, Some(Instant::now() + PAUSE));

@@ -49,6 +49,21 @@ impl Follower {
         replica.awaits_fetch_of(self.id)
     }
 
+    /// Whether the leader of a partition has it in sync.
+    pub(in crate::api) fn is_in_sync(&self, replica: &Replica) -> bool {
+        replica.is_in_sync(self.id)
+    }
+
+    /// Whether the leader needs no further report from it, until the partition changes.
+    pub(in crate::api) fn is_settled(
+        &self,
+        call: &Call,
+        replica: &Replica,
+        wanted: &Wanted,
+    ) -> bool {
+        replica.is_settled(self.id, wanted.fetch_offset, call.context.clock.monotonic())
+    }
+
     /// How long the records of a partition are withheld from the follower, in ms; 0 if it may have them.
     pub(in crate::api) fn wait_ms(&self, call: &Call, replica: &Replica) -> Millis {
         match leader_rate(call, replica) {
@@ -123,7 +138,7 @@ fn leader_rate(call: &Call, replica: &Replica) -> Option<i64> {
 mod tests {
     use std::time::Duration;
 
-    use super::super::fetch_read::{Limits, read};
+    use super::super::fetch_read::{Limits, Room, read};
     use super::*;
     use crate::api::fetch_session::TopicRef;
     use crate::log::Log;
@@ -166,7 +181,9 @@ mod tests {
                     last_fetched_epoch,
                     log_start_offset: 0,
                 };
-                read(&replica, &wanted, &limits, 1_000, true).await.leader_end()
+                read(&replica, &wanted, &limits, Room { left: 1_000, min_one: true }, None)
+                    .await
+                    .leader_end()
             };
             assert_eq!(reported(2, 2).await, Some((2, 3)));
             assert_eq!(reported(2, 0).await, None, "its last record is about to be cut off");

@@ -1,5 +1,4 @@
-//! Reads the partitions of a fetch from their views, in the request's order, until the response is full. If there is
-//! too little, it waits for more.
+//! Reads one partition of a fetch from its view.
 //!
 //! `max_bytes` limits the whole response, and `partition_max_bytes` each partition. The first batch is sent whatever
 //! its size (KIP-74), or a reader with a smaller limit would never get past it. Batches are never cut.
@@ -12,28 +11,26 @@
 //! follower                     end of the log
 //! ```
 //!
+//! For records that need the disk see `fetch_cold`.
 //! Records below the local log are in remote storage: see `fetch_remote`. For references see `fetch_diskless`.
 
-use std::future::poll_fn;
-use std::pin::pin;
 use std::sync::Arc;
-use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::fetch_access::{find, refused};
+use super::fetch_cold::{self, Loader};
 use super::fetch_diskless::REFERENCES_BYTES_MAX;
 use super::fetch_follower::Follower;
 use super::fetch_nearby;
-use super::fetch_remote::{RemoteReads, Source};
+use super::fetch_remote::Source;
 use crate::api::context::Call;
-use crate::api::deadline;
 use crate::api::fetch_session::{Outcome, Wanted};
-use crate::api::permissions;
+use crate::api::rope::{COPIED_BYTES_MAX, COPY_BYTES_MAX};
 use crate::error::{Error, ErrorCode};
-use crate::log::view::{FetchData, PartitionView, RecordsSlice, decrypt};
-use crate::log::waiters::{Guard, Wake, Watch};
+use crate::log::files::page_cache::cached_only;
+use crate::log::view::{FetchData, PartitionView, ReadRange, RecordsSlice, decrypt};
+use crate::log::waiters::Watch;
 use crate::metrics::{PartitionCounts, ReplicationMetrics};
 use crate::partition::replica::Replica;
 use crate::types::{LeaderEpoch, NONE, Offset};
@@ -68,13 +65,35 @@ pub(in crate::api) struct Limits {
 
 impl Limits {
     /// The end of the log that this reader sees.
-    fn watch(&self) -> Watch {
+    pub(super) fn watch(&self) -> Watch {
         match (self.follower.is_some(), self.read_committed) {
             (true, _) => Watch::LogEnd,
             (_, true) => Watch::LastStable,
             _ => Watch::HighWatermark,
         }
     }
+}
+
+/// The room that a response has left.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::api) struct Room {
+    /// In bytes; at most [`Limits::max_bytes`].
+    pub(in crate::api) left: usize,
+    /// Whether a larger first batch is sent all the same.
+    pub(in crate::api) min_one: bool,
+}
+
+/// The things that a partition has for its reader beyond one read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Rest {
+    /// The next request must look again.
+    Unknown,
+    /// Nothing, until it has news.
+    Nothing,
+    /// Its log is being opened.
+    Opening,
+    /// Its records are on their way from the disk.
+    Loading,
 }
 
 /// The result of reading one partition.
@@ -91,16 +110,17 @@ pub(in crate::api) struct Read {
     /// The log has no record from the fetch offset up to here; −1 unless a read of the local log has found none.
     pub(super) gap_end: Offset,
     /// The leader epoch in which the partition was read.
-    leader_epoch: LeaderEpoch,
-    /// The view to wait on, and the end that was read up to. Only records beyond that end are new, whatever the limits
-    /// have left out. None if there is nothing to wait for.
-    pub(super) view: Option<(Arc<PartitionView>, Offset)>,
+    pub(super) leader_epoch: LeaderEpoch,
+    /// The end that was read up to. Only records beyond it are new, whatever the limits have left out. None if there
+    /// is nothing to wait for.
+    pub(super) end: Option<Offset>,
+    pub(super) rest: Rest,
     /// The time until which a quota withholds the records.
     pub(super) withheld: Option<Instant>,
     /// The topic's metrics; none for errors that clients handle by themselves.
     pub(super) traffic: Option<Arc<PartitionCounts>>,
     /// Whether the leader waits for the follower's next fetch.
-    is_awaited: bool,
+    pub(super) is_awaited: bool,
     /// The place of the records.
     pub(super) source: Source,
 }
@@ -120,7 +140,8 @@ impl Read {
             is_behind: false,
             gap_end: NONE.into(),
             leader_epoch: NONE,
-            view: None,
+            end: None,
+            rest: Rest::Unknown,
             withheld: None,
             traffic: None,
             is_awaited: false,
@@ -180,11 +201,6 @@ impl Read {
         self.counted
     }
 
-    /// The view, and the end that was read up to.
-    pub(in crate::api) fn seen(&self) -> Option<(&Arc<PartitionView>, Offset)> {
-        self.view.as_ref().map(|(view, seen)| (view, *seen))
-    }
-
     /// The aborted transactions among the records.
     pub(in crate::api) fn aborted_transactions(&self) -> &[AbortedTransaction] {
         self.data.aborted_transactions.as_deref().unwrap_or_default()
@@ -200,7 +216,7 @@ impl Read {
     /// The leader's epoch and the end of its log at the time of a follower's read; none after an error or if the logs
     /// have diverged.
     pub(in crate::api) fn leader_end(&self) -> Option<(LeaderEpoch, Offset)> {
-        self.view.as_ref().map(|(_, end)| (self.leader_epoch, *end))
+        self.end.map(|end| (self.leader_epoch, end))
     }
 
     /// Whether the response must leave without waiting.
@@ -224,6 +240,8 @@ impl Read {
             records_bytes: self.bytes(),
             high_watermark: self.data.high_watermark,
             log_start_offset: self.data.log_start_offset,
+            is_known: self.rest != Rest::Opening,
+            is_quiet: self.rest == Rest::Nothing,
         }
     }
 
@@ -246,11 +264,6 @@ impl Read {
     }
 }
 
-/// Reads all partitions, and decrypts the records that need it. Waits while there is too little and time is left.
-pub(in crate::api) async fn gather(call: &Call, wanted: &[Wanted], limits: &Limits) -> Vec<Read> {
-    decrypted(gather_stored(call, wanted, limits).await).await
-}
-
 /// Decrypts the records of all partitions, up to a limit. The client asks for the rest again.
 pub(in crate::api) async fn decrypted(mut reads: Vec<Read>) -> Vec<Read> {
     let mut room = DECRYPTED_BYTES_MAX;
@@ -263,9 +276,10 @@ pub(in crate::api) async fn decrypted(mut reads: Vec<Read>) -> Vec<Read> {
             continue;
         }
         room = room.saturating_sub(bytes);
-        let decrypted = match bytes > DECRYPTED_HERE_MAX {
-            true => crate::blocking::spawn_blocking(|| decrypt(slices)).await,
-            false => Ok(decrypt(slices)),
+        let here = (bytes <= DECRYPTED_HERE_MAX).then(|| cached_only(|| decrypt(slices.clone())));
+        let decrypted = match here.flatten() {
+            Some(decrypted) => Ok(decrypted),
+            None => crate::blocking::spawn_blocking(|| decrypt(slices)).await,
         };
         match decrypted.unwrap_or_else(|_| Err(ErrorCode::UnknownServerError.into())) {
             Ok(slices) => read.slices = slices,
@@ -280,122 +294,13 @@ pub(in crate::api) async fn decrypted(mut reads: Vec<Read>) -> Vec<Read> {
     reads
 }
 
-/// The rounds of [`gather`].
-///
-/// Each round reads again from the start, because records may have been deleted or the leader may have changed. A round
-/// in which nothing has grown costs one look at each view.
-async fn gather_stored(call: &Call, wanted: &[Wanted], limits: &Limits) -> Vec<Read> {
-    let deadline = Instant::now() + limits.max_wait;
-    let refused = refused(call, wanted, limits.follower.is_some());
-    let mut has_grown = false;
-    let mut follower = limits.follower;
-    let mut remote = RemoteReads::default();
-    loop {
-        // The follower reports once: it learns nothing while it waits.
-        let reads = read_all(call, wanted, &refused, limits, follower.take(), &mut remote).await;
-        let counted: usize = reads.iter().map(|read| read.counted).sum();
-        let (enough, deadline) = match remote.wait_end(&reads, limits, deadline) {
-            Some(end) => (false, end),
-            None if counted >= limits.min_bytes || wanted.is_empty() => (true, deadline),
-            None => (reads.iter().any(Read::ends_wait), deadline),
-        };
-        // The deadline is checked here because the wait below never ends by time if some partition always grows.
-        if enough || Instant::now() >= deadline {
-            return reads;
-        }
-        if has_grown {
-            tokio::task::yield_now().await;
-        }
-        let withheld = reads.iter().filter_map(|read| read.withheld).min();
-        let pause_end = withheld.map_or(deadline, |until| until.min(deadline));
-        let seen = reads.iter().filter(|read| read.withheld.is_none()).filter_map(Read::seen);
-        has_grown = {
-            let grown = pin!(grown(seen.collect(), limits.watch()));
-            deadline::until(pause_end, remote.ended_or(grown)).await.is_some()
-        };
-        if !has_grown && pause_end == deadline {
-            return reads;
-        }
-    }
-}
-
-/// Ready when one of the partitions has grown beyond the end that was seen.
-///
-/// It parks first and checks again afterwards. In the other order an append in between would wake nobody.
-pub(in crate::api) async fn grown(seen: Vec<(&Arc<PartitionView>, Offset)>, watch: Watch) {
-    // A log that was truncated in the meantime grows from its new end.
-    let seen = seen.into_iter();
-    let waits: Vec<_> = seen.map(|(view, seen)| (view, view.offset(watch).min(seen))).collect();
-    let mut guards: Vec<Guard> = Vec::new();
-    let mut parked_for: Option<Waker> = None;
-    poll_fn(|cx| {
-        // A guard that is no longer parked was woken, because its partition has grown.
-        if guards.iter().any(|guard| !guard.is_parked()) {
-            return Poll::Ready(());
-        }
-        if parked_for.as_ref().is_none_or(|waker| !waker.will_wake(cx.waker())) {
-            let park = |(view, beyond): &(&Arc<PartitionView>, i64)| {
-                view.waiters().park(watch, *beyond, Wake::Task(cx.waker().clone()))
-            };
-            guards = waits.iter().map(park).collect();
-            parked_for = Some(cx.waker().clone());
-        }
-        // Records may have arrived between the read and the parking.
-        if waits.iter().any(|(view, beyond)| view.offset(watch) > *beyond) {
-            Poll::Ready(())
-        } else {
-            Poll::Pending
-        }
-    })
-    .await;
-}
-
-/// Reads each partition once. A `reporting` follower tells the leaders how far it is.
-async fn read_all(
-    call: &Call,
-    wanted: &[Wanted],
-    refused: &[bool],
-    limits: &Limits,
-    reporting: Option<Follower>,
-    remote: &mut RemoteReads,
-) -> Vec<Read> {
-    remote.begin_round();
-    let mut reads = Vec::with_capacity(wanted.len());
-    let mut left = limits.max_bytes;
-    let mut none_yet = true;
-    for (at, partition) in wanted.iter().enumerate() {
-        let found = match refused.get(at) {
-            Some(true) => Err(permissions::FETCH.error),
-            _ => find(call, partition, limits.follower.is_some()),
-        };
-        let read = match found {
-            Ok(replica) => {
-                let read = match nearby(call, &replica, partition, limits) {
-                    Some(read) => read,
-                    None => {
-                        read_within_quota(call, &replica, partition, limits, left, none_yet).await
-                    }
-                };
-                let room = (left, none_yet);
-                let read = remote.complete((call, limits), (&replica, partition), room, read);
-                let mut read = match reporting {
-                    Some(follower) => follower.report(call, &replica, partition, read),
-                    None => read,
-                };
-                read.is_awaited = limits.follower.is_some_and(|one| one.is_awaited(&replica));
-                read
-            }
-            Err(code) => Read::failed(partition.partition, code),
-        };
-        none_yet &= read.slices.is_empty();
-        left = left.saturating_sub(read.bytes());
-        reads.push(read);
-    }
-    reads
-}
-
 /// The answer of a leader that sends the consumer to a replica in its rack.
-fn nearby(call: &Call, replica: &Replica, wanted: &Wanted, limits: &Limits) -> Option<Read> {
+pub(super) fn nearby(
+    call: &Call,
+    replica: &Replica,
+    wanted: &Wanted,
+    limits: &Limits,
+) -> Option<Read> {
     let rack = limits.rack.as_deref()?;
     // An error is told by the read that follows.
     replica.check_reader(wanted.leader_epoch, false).ok()?;
@@ -412,113 +317,86 @@ fn nearby(call: &Call, replica: &Replica, wanted: &Wanted, limits: &Limits) -> O
     }))
 }
 
-/// Reads one partition. A follower beyond the quota gets no records, and waits.
-async fn read_within_quota(
-    call: &Call,
-    replica: &Replica,
-    wanted: &Wanted,
-    limits: &Limits,
-    left: usize,
-    min_one: bool,
-) -> Read {
-    let Some(follower) = limits.follower else {
-        return read(replica, wanted, limits, left, min_one).await;
-    };
-    let wait_ms = follower.wait_ms(call, replica);
-    if wait_ms > 0 {
-        let read = read(replica, wanted, limits, 0, false).await;
-        let until = Instant::now() + Duration::from_millis(wait_ms.unsigned_abs());
-        return Read { counted: 0, withheld: Some(until), ..read };
-    }
-    let read = read(replica, wanted, limits, left, min_one).await;
-    follower.charge(call, replica, read.bytes());
-    read
-}
-
 /// Reads one partition from its local log. An error is part of the result.
 pub(in crate::api) async fn read(
-    replica: &Replica,
+    replica: &Arc<Replica>,
     wanted: &Wanted,
     limits: &Limits,
-    left: usize,
-    min_one: bool,
+    room: Room,
+    loader: Option<Loader<'_>>,
 ) -> Read {
-    let read = try_read(replica, wanted, limits, left, min_one).await;
+    let read = try_read(replica, wanted, limits, room, loader).await;
     read.unwrap_or_else(|code| Read::refused(replica, wanted.partition, code))
 }
 
 /// Reads one partition. Checks the leader first, then a diverging log, then the offset, like Kafka's `readRecords`.
 async fn try_read(
-    replica: &Replica,
+    replica: &Arc<Replica>,
     wanted: &Wanted,
     limits: &Limits,
-    left: usize,
-    min_one: bool,
+    room: Room,
+    mut loader: Option<Loader<'_>>,
 ) -> Result<Read, ErrorCode> {
     let leader_epoch = replica.check_reader(wanted.leader_epoch, limits.from_any_replica)?;
-    let view = match replica.open_view() {
-        Some(view) => view,
-        None => replica.view().await?,
+    let from = wanted.fetch_offset;
+    let Some(view) = fetch_cold::open(replica, &mut loader).await? else {
+        let data = PartitionData { partition_index: wanted.partition, ..Default::default() };
+        return Ok(Read { rest: Rest::Opening, ..Read::without_records(data) });
     };
     let mut data = PartitionData {
         partition_index: wanted.partition,
         high_watermark: match limits.follower {
-            Some(_) => view.high_watermark_for_follower(wanted.fetch_offset),
+            Some(_) => view.high_watermark_for_follower(from),
             None => view.high_watermark(),
         },
         last_stable_offset: view.last_stable_offset(),
         log_start_offset: view.log_start_offset(),
         ..Default::default()
     };
+    let traffic = Some(replica.traffic().clone());
     if let Some(diverging) = diverging(wanted, &view)? {
         data.diverging_epoch = diverging;
-        let traffic = Some(replica.traffic().clone());
         return Ok(Read { traffic, ..Read::without_records(data) });
     }
     let up_to = view.offset(limits.watch());
-    let mut max_bytes = usize::try_from(wanted.max_bytes).unwrap_or(0).min(left);
+    let mut max_bytes = usize::try_from(wanted.max_bytes).unwrap_or(0).min(room.left);
     if limits.follower.is_none() && replica.is_diskless() {
         max_bytes = max_bytes.min(REFERENCES_BYTES_MAX);
     }
-    let from = wanted.fetch_offset;
-    let read = move |view: &PartitionView| view.read(from, max_bytes, min_one, up_to);
-    // The first read of a segment verifies it. That takes long, so it does not run on the connection's thread.
-    let found = if view.is_cold(from) {
-        let view = view.clone();
-        let reading = crate::blocking::spawn_blocking(move || read(&view));
-        reading.await.map_err(|_| ErrorCode::UnknownServerError)?
-    } else {
-        read(&view)
-    };
-    let found = match found {
-        Ok(found) => found,
-        Err(error) => return unread(replica, (data, from), (view, up_to), limits, error),
+    let range = ReadRange { from, up_to, max_bytes, min_one: room.min_one };
+    let copy_max = if limits.max_bytes - room.left < COPIED_BYTES_MAX { COPY_BYTES_MAX } else { 0 };
+    let found = match fetch_cold::read(replica, &view, (range, copy_max), loader).await {
+        Ok(Some(found)) => found,
+        Ok(None) => {
+            data.aborted_transactions = limits.read_committed.then(Vec::new);
+            let (end, rest) = (Some(up_to), Rest::Loading);
+            return Ok(Read { leader_epoch, end, traffic, rest, ..Read::without_records(data) });
+        }
+        Err(error) => return unread(replica, (data, from), up_to, limits, error),
     };
     data.aborted_transactions = match limits.read_committed {
         true => Some(aborted(replica, &found, from).await?),
         false => None,
     };
-    let traffic = Some(replica.traffic().clone());
     let is_cut = found.next_offset < up_to;
-    let bytes = found.slices.iter().map(|slice| slice.len).sum::<usize>();
     let counted = match is_cut {
-        true => bytes.max(usize::try_from(wanted.max_bytes).unwrap_or(0)),
-        false => bytes,
+        true => found.len().max(usize::try_from(wanted.max_bytes).unwrap_or(0)),
+        false => found.len(),
     };
     let is_behind = is_cut
         && !found.slices.is_empty()
         && view.segments().last().is_some_and(|active| active.base_offset() > from);
-    let view = Some((view, up_to));
+    let rest = if found.is_empty() && !is_cut { Rest::Nothing } else { Rest::Unknown };
     let gap_end = if found.is_empty() { found.next_offset } else { NONE.into() };
-    let (slices, rest) = (found.slices, Read::without_records(data));
-    Ok(Read { slices, counted, is_behind, gap_end, leader_epoch, view, traffic, ..rest })
+    let (slices, end, empty) = (found.slices, Some(up_to), Read::without_records(data));
+    Ok(Read { slices, counted, is_behind, gap_end, leader_epoch, end, traffic, rest, ..empty })
 }
 
 /// The result for a partition whose local log cannot give the records at `from`. Remote storage may have them.
 fn unread(
     replica: &Replica,
     (mut data, from): (PartitionData, Offset),
-    seen: (Arc<PartitionView>, Offset),
+    up_to: Offset,
     limits: &Limits,
     error: Error,
 ) -> Result<Read, ErrorCode> {
@@ -534,7 +412,7 @@ fn unread(
     };
     data.aborted_transactions = limits.read_committed.then(Vec::new);
     let traffic = Some(replica.traffic().clone());
-    Ok(Read { source, view: Some(seen), traffic, ..Read::without_records(data) })
+    Ok(Read { source, end: Some(up_to), traffic, ..Read::without_records(data) })
 }
 
 /// The aborted transactions among the records that were found from the offset `from` on.
@@ -551,8 +429,7 @@ async fn aborted(
         // An index that was not verified yet is compared with its batches, which takes long too.
         None => {
             let found = found.clone();
-            let asking = crate::blocking::spawn_blocking(move || found.aborted_transactions(from));
-            let asked = asking.await.map_err(|_| ErrorCode::UnknownServerError)?;
+            let asked = replica.device().run(move || found.aborted_transactions(from)).await?;
             asked.map_err(|error| log_error(replica, &error))?
         }
     };
@@ -569,10 +446,10 @@ pub(super) fn aborted_transaction(
     }
 }
 
-/// The error code. An offset out of range is the client's mistake; all other errors are logged.
+/// The error code. An offset out of range is the client's mistake, and a stuck disk is known; all else is logged.
 fn log_error(replica: &Replica, error: &Error) -> ErrorCode {
     let code = error.code();
-    if code != ErrorCode::OffsetOutOfRange {
+    if code != ErrorCode::OffsetOutOfRange && !replica.device().is_stuck() {
         tracing::error!(partition = %replica.name, %error, "the log cannot be read");
     }
     code

@@ -134,7 +134,7 @@ impl RemoteReads {
             return read;
         }
         // New records of this partition are no reason for another round.
-        let Some((view, up_to)) = read.view.take() else { return read };
+        let Some((view, up_to)) = replica.open_view().zip(read.end.take()) else { return read };
         let (context, from) = (&call.context, wanted.fetch_offset);
         let remote = Remote::new(&context.partitions, replica, &view);
         let waiting = self.0.get_or_insert_with(|| Box::new(Waiting::new(call)));

@@ -215,9 +215,9 @@ async fn find(
 /// partitions.
 async fn end_at_rest(call: &Call, replica: &Arc<Replica>) -> Option<Offset> {
     let logs = call.context.logs.clone().filter(|_| replica.open_view().is_none())?;
-    let replica = replica.clone();
-    let look = move || logs.end_at_rest(replica.log_dir(), &replica.name, replica.id.topic_id);
-    crate::blocking::spawn_blocking(look).await.ok().flatten()
+    let own = replica.clone();
+    let look = move || logs.end_at_rest(own.log_dir(), &own.name, own.id.topic_id);
+    replica.device().run(look).await.ok().flatten()
 }
 
 async fn look_up(
@@ -227,7 +227,10 @@ async fn look_up(
     read_committed: bool,
     from_client: bool,
 ) -> Result<Found, ErrorCode> {
-    let view = replica.view().await?;
+    let view = match replica.open_view() {
+        Some(view) => view,
+        None => replica.device().unless_stuck(replica.view()).await??,
+    };
     // Until then, the high watermark may be lower than an offset that consumers have seen from the last leader. This
     // is read first: the high watermark may rise meanwhile.
     let is_known = !from_client || replica.knows_committed();
@@ -290,8 +293,7 @@ async fn search(
     };
     if timestamp == MAX_TIMESTAMP {
         let local = view.clone();
-        let searching = crate::blocking::spawn_blocking(move || local.offset_for_max_timestamp());
-        let found = searching.await.map_err(|_| ErrorCode::UnknownServerError)?;
+        let found = replica.device().run(move || local.offset_for_max_timestamp()).await?;
         return match found.map_err(|error| failed(&error))? {
             Some(batch) if replica.is_diskless() => {
                 let diskless = table.diskless().ok_or(ErrorCode::KafkaStorageError)?;

@@ -1,6 +1,6 @@
 //! Produce (0), versions 3–13.
 //!
-//! The batches are checked here, on the connection's thread, and passed to their partitions before the request is
+//! The batches are checked here (`produce_check`), and passed to their partitions before the request is
 //! answered. So requests of one connection follow each other without waiting. Each partition gets its own result. v5
 //! log start offset; v8 record errors (KIP-467); v10 the current leader (KIP-951); v13 topic ids (KIP-516).
 //!
@@ -21,7 +21,7 @@
 //! enough replicas are in sync (acks −1)      NOT_ENOUGH_REPLICAS
 //! the batch and its records                  CORRUPT_MESSAGE, INVALID_RECORD, INVALID_TIMESTAMP, MESSAGE_TOO_LARGE …
 //! their schema ids, if the topic asks        INVALID_RECORD; REQUEST_TIMED_OUT while the registry cannot be read
-//! the partition takes it now                 REQUEST_TIMED_OUT, NOT_LEADER_OR_FOLLOWER
+//! the partition takes it now                 REQUEST_TIMED_OUT, NOT_LEADER_OR_FOLLOWER; KAFKA_STORAGE_ERROR if stalled
 //! the store takes it, if it is diskless      KAFKA_STORAGE_ERROR, POLICY_VIOLATION
 //! its producer's state, in the partition     OUT_OF_ORDER_SEQUENCE_NUMBER, INVALID_PRODUCER_EPOCH, INVALID_TXN_STATE …
 //! ```
@@ -36,19 +36,22 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use smallvec::SmallVec;
-use tokio::sync::oneshot;
+use tokio::sync::oneshot::{self, error::TryRecvError};
 use tokio::time::Instant;
 
 use super::produce_answer::ProduceAnswer;
+use super::produce_check::{self, Check};
+use super::produce_errors::{failure, rejection, tell_leaders};
 use crate::api::answer::{Answer, Pending};
 use crate::api::context::{Call, Head};
 use crate::api::deadline;
-use crate::api::schemas::validation::{self, Lack, Supplier};
+use crate::api::schemas::validation::Supplier;
 use crate::api::table::decode;
 use crate::api::time_slice::TimeSlice;
-use crate::api::verification::{Supports, add_or_verify_with_retries, sends_message};
+use crate::api::verification::{Supports, add_or_verify_with_retries};
 use crate::api::{Refusal, frame, framed, permissions};
-use crate::error::{ApiError, ErrorCode};
+use crate::device::{CHECK_EVERY, Health};
+use crate::error::ErrorCode;
 use crate::log::producers::{Beginning, Voucher};
 use crate::metadata::Image;
 use crate::partition::append::{Acks, Append, AppendResult, Appended, Transactional, Verified};
@@ -57,19 +60,23 @@ use crate::quota::Kind;
 use crate::types::{METADATA_TOPIC, NONE, TopicIdPartition, Uuid, is_internal_topic};
 use crate::wire::codec::{Reader, Text};
 use crate::wire::messages::produce::{
-    BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceData,
-    PartitionProduceResponse, ProduceRequest, ProduceResponse, TopicProduceData,
-    TopicProduceResponse,
+    PartitionProduceData, PartitionProduceResponse, ProduceRequest, ProduceResponse,
+    TopicProduceData, TopicProduceResponse,
 };
 use crate::wire::records::{self, BatchHeader, Rejected, Validated};
 
 /// The state of one partition's part of the request.
 enum Started {
-    /// Not started yet, because the time slice was over or it lacks something of the schema registry. With the outcome
-    /// of the topic's permission check.
-    Later(Box<(PartitionProduceData, Result<(), ErrorCode>, Option<Lack>)>),
+    /// Not started yet, because the time slice was over or its check needs something. With the outcome of the topic's
+    /// permission check.
+    Later(Box<(PartitionProduceData, Result<(), ErrorCode>, Option<Check>)>),
     /// Passed to the partition, which replies when the batch is written.
-    Sent { index: i32, replica: Arc<Replica>, answer: oneshot::Receiver<AppendResult> },
+    Sent {
+        index: i32,
+        replica: Arc<Replica>,
+        answer: oneshot::Receiver<AppendResult>,
+        is_idempotent: bool,
+    },
     /// Written.
     Appended(i32, Appended),
     /// Refused, here or by the partition.
@@ -82,15 +89,8 @@ impl Started {
     /// `is_sure` turns false when this node cannot make sure that it still leads a partition. That may take seconds, so
     /// it is not tried again for the other partitions of the request.
     async fn wait(&mut self, deadline: Instant, is_sure: &mut bool) -> bool {
-        if let Self::Sent { index, replica, answer } = self {
-            // A single replica answers in time, or waits for room on the disk.
-            let answer = match replica.is_alone() {
-                true => answer.await,
-                false => deadline::until(deadline, answer)
-                    .await
-                    .unwrap_or_else(|| Ok(Err(ErrorCode::RequestTimedOut.into()))),
-            };
-            let mut result = answer.unwrap_or(Err(ErrorCode::NotLeaderOrFollower.into()));
+        if let Self::Sent { index, replica, answer, is_idempotent } = self {
+            let mut result = reply(replica, answer, deadline, *is_idempotent).await;
             if let Err(error) = &result
                 && error.code == ErrorCode::OutOfOrderSequenceNumber
             {
@@ -106,6 +106,40 @@ impl Started {
             };
         }
         matches!(self, Self::Appended(..))
+    }
+}
+
+/// Waits for the reply of a partition. Its disk may hang, and then the actor cannot even refuse.
+async fn reply(
+    replica: &Replica,
+    answer: &mut oneshot::Receiver<AppendResult>,
+    deadline: Instant,
+    is_idempotent: bool,
+) -> AppendResult {
+    match answer.try_recv() {
+        Ok(result) => return result,
+        Err(TryRecvError::Closed) => return Err(ErrorCode::NotLeaderOrFollower.into()),
+        Err(TryRecvError::Empty) => {}
+    }
+    loop {
+        // A single replica answers in time, or waits for room on the disk.
+        let deadline = Some(deadline).filter(|_| !replica.is_alone());
+        let next = Instant::now() + CHECK_EVERY;
+        if let Some(answered) =
+            deadline::until(deadline.map_or(next, |at| at.min(next)), &mut *answer).await
+        {
+            return answered.unwrap_or(Err(ErrorCode::NotLeaderOrFollower.into()));
+        }
+        let (device, is_hung) = (replica.device(), replica.device().health() == Health::Hung);
+        if is_hung && !replica.leads() {
+            return Err(ErrorCode::NotLeaderOrFollower.into());
+        }
+        // The batch may still be written. An idempotent producer repeats it without harm.
+        if device.is_stalled() && (is_idempotent || is_hung)
+            || deadline.is_some_and(|at| at <= next)
+        {
+            return Err(ErrorCode::RequestTimedOut.into());
+        }
     }
 }
 
@@ -162,6 +196,7 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     Ok(Box::pin(async move {
         if is_long {
             start_late(&call, acks, id.as_ref(), &mut topics).await;
+            call.session.is_long.store(false, Ordering::Relaxed);
         }
         let (mut all_appended, mut is_sure) = (true, true);
         for started in topics.iter_mut().flat_map(|topic| topic.partitions.iter_mut()) {
@@ -236,7 +271,7 @@ fn start_topic(
         partitions.push(if slice.ends() {
             Started::Later(Box::new((std::mem::take(data), terms.granted, None)))
         } else {
-            start_partition(call, name, topic_id, terms, data)
+            start_partition(call, name, topic_id, terms, data, None)
         });
         if matches!(partitions.last(), Some(Started::Later(_))) {
             slice.cut();
@@ -262,11 +297,25 @@ async fn start_late(
         };
         for started in partitions.iter_mut() {
             while let Started::Later(later) = started {
-                let (data, granted, lack) = &mut **later;
-                let granted = granted.and(supplier.supply(&call.context, lack.take()).await);
+                let (data, granted, check) = &mut **later;
+                let (supplied, check) = match check.take() {
+                    Some(Check::Lacks(lack)) => {
+                        (supplier.supply(&call.context, Some(lack)).await, None)
+                    }
+                    Some(Check::Heavy(replica)) => {
+                        let (records, is_latest) =
+                            (data.records.clone().unwrap_or_default(), supplier.has_caught_up());
+                        (
+                            Ok(()),
+                            Some(produce_check::aside(call, replica, records, is_latest).await),
+                        )
+                    }
+                    other => (Ok(()), other),
+                };
+                let granted = granted.and(supplied);
                 let has_latest_schemas = supplier.has_caught_up();
                 let terms = Terms { acks, transactional_id, granted, has_latest_schemas };
-                *started = start_partition(call, name, *topic_id, terms, data);
+                *started = start_partition(call, name, *topic_id, terms, data, check);
                 slice.pause_at_end().await;
             }
         }
@@ -279,39 +328,44 @@ fn start_partition(
     topic_id: Uuid,
     terms: Terms<'_>,
     data: &mut PartitionProduceData,
+    check: Option<Check>,
 ) -> Started {
-    let (index, mut lack) = (data.index, None);
-    match try_start(call, name, topic_id, terms, data, &mut lack) {
-        Ok((replica, answer)) => Started::Sent { index, replica, answer },
-        Err(_) if lack.is_some() => Started::Later(Box::new((std::mem::take(data), Ok(()), lack))),
-        Err((replica, rejected)) => {
-            Started::Refused(Box::new(rejection(index, replica.as_deref(), rejected)))
+    let started = admit(call, name, topic_id, terms, data).and_then(|replica| {
+        let (context, records) = (&call.context, data.records.clone().unwrap_or_default());
+        let bytes = records.len();
+        match check.unwrap_or_else(|| {
+            produce_check::here(context, &replica, records, terms.has_latest_schemas)
+        }) {
+            Check::Done(Ok(checked)) => {
+                data.records = None;
+                send(call, replica, terms, checked)
+            }
+            Check::Done(Err(rejected)) => {
+                produce_check::count_refusal(context, &replica, bytes, &rejected);
+                Err((None, rejected))
+            }
+            open => Ok(Started::Later(Box::new((std::mem::take(data), Ok(()), Some(open))))),
         }
-    }
+    });
+    started.unwrap_or_else(|(replica, rejected)| {
+        Started::Refused(Box::new(rejection(data.index, replica.as_deref(), rejected)))
+    })
 }
 
 type Refused = (Option<Arc<Replica>>, Rejected);
 
 fn refused(replica: Option<&Arc<Replica>>, code: ErrorCode) -> Refused {
-    (
-        replica.cloned(),
-        Rejected {
-            code,
-            message: code.message().to_owned(),
-            record_errors: Vec::new(),
-            fault: None,
-        },
-    )
+    (replica.cloned(), produce_check::rejected(code))
 }
 
-fn try_start(
+/// The replica, after all checks but those of the records.
+fn admit(
     call: &Call,
     name: &str,
     topic_id: Uuid,
     terms: Terms<'_>,
-    data: &mut PartitionProduceData,
-    lack: &mut Option<Lack>,
-) -> Result<(Arc<Replica>, oneshot::Receiver<AppendResult>), Refused> {
+    data: &PartitionProduceData,
+) -> Result<Arc<Replica>, Refused> {
     terms.granted.map_err(|code| refused(None, code))?;
     let unknown = if call.version >= 13 {
         ErrorCode::UnknownTopicId
@@ -340,7 +394,19 @@ fn try_start(
     if terms.acks == -1 && !replica.has_enough_in_sync() {
         return Err(refused(Some(&replica), ErrorCode::NotEnoughReplicas));
     }
-    let checked = check(call, &replica, terms, data, lack).map_err(|rejected| (None, rejected))?;
+    if replica.device().is_stalled() {
+        return Err(refused(Some(&replica), ErrorCode::KafkaStorageError));
+    }
+    Ok(replica)
+}
+
+/// Passes a checked batch to its partition.
+fn send(
+    call: &Call,
+    replica: Arc<Replica>,
+    terms: Terms<'_>,
+    checked: Validated,
+) -> Result<Started, Refused> {
     let (bytes, count) = (checked.bytes.len(), checked.header.records_count);
     if checked.is_converted {
         replica.traffic().converted(count);
@@ -364,38 +430,8 @@ fn try_start(
     };
     sent.map_err(|code| refused(Some(&replica), code))?;
     replica.traffic().records_in(bytes, count);
-    Ok((replica, answer))
-}
-
-/// Decompresses and checks the records on this thread, so that the partition's actor only assigns offsets and writes.
-/// With a `lack` the refusal is not final, and `data` still has the records.
-fn check(
-    call: &Call,
-    replica: &Replica,
-    terms: Terms<'_>,
-    data: &mut PartitionProduceData,
-    lack: &mut Option<Lack>,
-) -> Result<Validated, Rejected> {
-    let (settings, records) = (replica.settings(), data.records.take().unwrap_or_default());
-    let options = settings.check_options(&replica.name.topic, data.index, call.context.clock.now());
-    let bytes = records.len();
-    let checked = match [settings.config.key_schemas, settings.config.value_schemas] {
-        [None, None] => records::check(records, &options),
-        wanted => {
-            let (store, is_final) = (&call.context.schemas, terms.has_latest_schemas);
-            let checked =
-                validation::check(store, records.clone(), &options, (wanted, is_final), lack);
-            data.records = lack.is_some().then_some(records);
-            checked
-        }
-    };
-    if let (Err(rejected), None) = (&checked, lack) {
-        replica.traffic().records_refused(bytes, is_failure(rejected.code));
-        if let Some(fault) = rejected.fault {
-            call.context.metrics.topics.refused(fault);
-        }
-    }
-    checked
+    let (index, is_idempotent) = (replica.id.partition, checked.header.has_producer_id());
+    Ok(Started::Sent { index, replica, answer, is_idempotent })
 }
 
 /// How the partition asks the coordinator if the batch begins a transaction (KIP-890).
@@ -427,19 +463,6 @@ fn verify(
         })
     });
     append.transaction = Some(Box::new(Transactional { beginning, verify }));
-}
-
-/// Whether Kafka's metrics count the error as a failed append. Errors that clients handle by themselves do not count.
-fn is_failure(code: ErrorCode) -> bool {
-    !matches!(
-        code,
-        ErrorCode::MessageTooLarge
-            | ErrorCode::RecordListTooLarge
-            | ErrorCode::CorruptMessage
-            | ErrorCode::NotLeaderOrFollower
-            | ErrorCode::UnknownTopicOrPartition
-            | ErrorCode::KafkaStorageError
-    )
 }
 
 /// The response if all partitions were written: only offsets.
@@ -490,99 +513,6 @@ fn response(topics: SmallVec<[StartedTopic; 1]>, throttle_time_ms: i32) -> Produ
     ProduceResponse { responses, throttle_time_ms, ..Default::default() }
 }
 
-fn failure(index: i32, replica: &Replica, error: ApiError) -> PartitionProduceResponse {
-    PartitionProduceResponse {
-        index,
-        error_code: error.code.code(),
-        base_offset: -1,
-        current_leader: current_leader(error.code, Some(replica)),
-        error_message: if sends_message(&error) { error.message } else { None },
-        ..Default::default()
-    }
-}
-
-fn rejection(
-    index: i32,
-    replica: Option<&Replica>,
-    rejected: Rejected,
-) -> PartitionProduceResponse {
-    let error_message = rejected.client_message().map(str::to_owned);
-    let told = |error: records::RecordError| BatchIndexAndErrorMessage {
-        batch_index: error.batch_index,
-        batch_index_error_message: Some(error.message),
-        ..Default::default()
-    };
-    PartitionProduceResponse {
-        index,
-        error_code: rejected.code.code(),
-        error_message,
-        record_errors: rejected.record_errors.into_iter().map(told).collect(),
-        base_offset: -1,
-        current_leader: current_leader(rejected.code, replica),
-        ..Default::default()
-    }
-}
-
-/// The current leader (KIP-951), for errors that are due to asking another node.
-fn current_leader(code: ErrorCode, replica: Option<&Replica>) -> LeaderIdAndEpoch {
-    match (code, replica) {
-        (ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch, Some(replica)) => {
-            LeaderIdAndEpoch {
-                leader_id: replica.leader(),
-                leader_epoch: replica.leader_epoch(),
-                ..Default::default()
-            }
-        }
-        _ => LeaderIdAndEpoch::default(),
-    }
-}
-
-/// Adds the addresses of the current leaders, since version 10.
-fn tell_leaders(call: &Call, response: &mut ProduceResponse) {
-    if call.version >= 10 {
-        add_registered_leaders(&call.context.image.load(), response);
-        response.node_endpoints = node_endpoints(call, response);
-        return;
-    }
-    for partition in response.responses.iter_mut().flat_map(|topic| &mut topic.partition_responses)
-    {
-        partition.current_leader = LeaderIdAndEpoch::default();
-    }
-}
-
-/// Adds the leaders of partitions that this node has no replica of, for example after a move. The metadata has them.
-fn add_registered_leaders(image: &Image, response: &mut ProduceResponse) {
-    for topic in &mut response.responses {
-        for partition in &mut topic.partition_responses {
-            let leader = &mut partition.current_leader;
-            if partition.error_code == ErrorCode::NotLeaderOrFollower.code()
-                && leader.leader_epoch == NONE
-                && let Some(known) = image.topics.partition_by_id(topic.topic_id, partition.index)
-            {
-                (leader.leader_id, leader.leader_epoch) = (known.leader, known.leader_epoch);
-            }
-        }
-    }
-}
-
-fn node_endpoints(call: &Call, response: &ProduceResponse) -> Vec<NodeEndpoint> {
-    let mut leaders: Vec<i32> = response
-        .responses
-        .iter()
-        .flat_map(|topic| &topic.partition_responses)
-        .map(|partition| partition.current_leader.leader_id)
-        .filter(|leader| *leader >= 0)
-        .collect();
-    leaders.sort_unstable();
-    leaders.dedup();
-    let image = call.context.image.load();
-    let endpoint = |node_id| {
-        let (host, port, rack) = call.way_to(&image, node_id)?;
-        Some(NodeEndpoint { node_id, host, port, rack, ..Default::default() })
-    };
-    leaders.into_iter().filter_map(endpoint).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -596,7 +526,8 @@ mod tests {
         for index in 0..5 {
             let (reply, answer) = oneshot::channel();
             reply.send(Err(ErrorCode::OutOfOrderSequenceNumber.into())).unwrap();
-            let mut started = Started::Sent { index, replica: replica.clone(), answer };
+            let mut started =
+                Started::Sent { index, replica: replica.clone(), answer, is_idempotent: true };
             assert!(!started.wait(begun, &mut is_sure).await);
             let Started::Refused(response) = started else {
                 panic!("the partition has refused it")

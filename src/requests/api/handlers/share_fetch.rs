@@ -17,6 +17,7 @@
 //! the same holds while a new leader does not know where a new group begins. The errors of a partition's
 //! acknowledgements are those of ShareAcknowledge.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -34,6 +35,8 @@ use crate::api::share_session::{Member, Outcome, Plan, Request};
 use crate::api::table::decode;
 use crate::api::{Refusal, deadline, frame};
 use crate::error::ErrorCode;
+use crate::log::news::{News, Slot, Subscription};
+use crate::log::waiters::Watch;
 use crate::quota::Kind;
 use crate::types::TopicIdPartition;
 use crate::wire::codec::Reader;
@@ -61,7 +64,7 @@ async fn serve(call: &Call, mut request: ShareFetchRequest) -> Result<Answer, Er
     let is_renewal = request.is_renew_ack;
     let is_strict = request.share_acquire_mode;
     let (named, acknowledged) = split(request);
-    let plan = begin(call, &member, named, limits.max_wait).await?;
+    let mut plan = begin(call, &member, named, limits.max_wait).await?;
     let known = plan.partitions.iter().copied();
     let topics = Topics::of(
         call,
@@ -82,12 +85,7 @@ async fn serve(call: &Call, mut request: ShareFetchRequest) -> Result<Answer, Er
             _ => return Err(ErrorCode::UnknownServerError),
         };
         let order = Order { is_strict, read_committed: settings.is_read_committed, ..limits };
-        let is_awaited = || {
-            let sessions = call.context.share_sessions.lock();
-            sessions.is_awaited(&member, &plan, &call.session.alive)
-        };
-        let asker = Asker { member: &member, topics: &topics, is_awaited: &is_awaited };
-        taken = share_read::take(call, &asker, &plan.partitions, &order).await;
+        taken = acquire(call, &member, &mut plan, topics, &order).await;
         fetch::charge(call, taken.iter().map(Taken::bytes).sum());
         taken = told(call, &member, &plan, taken)?;
     }
@@ -95,6 +93,48 @@ async fn serve(call: &Call, mut request: ShareFetchRequest) -> Result<Answer, Er
         share_end::end(&call.context, &member);
     }
     Ok(share_answer::build(call, frame, taken, &applied))
+}
+
+/// Acquires records of the plan's partitions. The plan grows by those that are woken while the request waits.
+async fn acquire(
+    call: &Call,
+    member: &Member,
+    plan: &mut Plan,
+    mut topics: Topics,
+    order: &Order,
+) -> Vec<Taken> {
+    let (sessions, deadline) = (&call.context.share_sessions, Instant::now() + order.max_wait);
+    loop {
+        let known = plan.partitions.len();
+        let news = sessions.lock().extend(member, plan);
+        if plan.partitions.len() > known {
+            topics =
+                Topics::of(call, &permissions::SHARE_FETCH_TOPIC, plan.partitions.iter().copied());
+        }
+        let is_awaited = || sessions.lock().is_awaited(member, plan, &call.session.alive);
+        let asker = Asker { member, topics: &topics, is_awaited: &is_awaited };
+        if let Some(taken) =
+            share_read::take(call, &asker, &plan.partitions, (order, deadline), news.as_deref())
+                .await
+        {
+            return taken;
+        }
+    }
+}
+
+/// Subscribes to the news of a partition, if the group has nothing to do there until then.
+fn subscribe(
+    call: &Call,
+    member: &Member,
+    id: TopicIdPartition,
+    news: &Arc<News>,
+    slot: Slot,
+) -> Option<Subscription> {
+    let view = call.context.replica(&id).ok()?.open_view()?;
+    // First, so that nothing is missed in between.
+    let subscription = Subscription::new(view.waiters(), Watch::HighWatermark, news, slot);
+    let share = call.context.share_partitions.opened(&member.group, id)?;
+    share.is_done_up_to(view.high_watermark()).then_some(subscription)
 }
 
 /// A request that renews locks acquires nothing.
@@ -162,7 +202,9 @@ fn told(
     taken: Vec<Taken>,
 ) -> Result<Vec<Taken>, ErrorCode> {
     let outcomes: Vec<Outcome> = taken.iter().map(Taken::outcome).collect();
-    let included = call.context.share_sessions.lock().finish(member, plan, &outcomes)?;
+    let mut sessions = call.context.share_sessions.lock();
+    let included = sessions.finish(member, plan, &outcomes)?;
+    sessions.let_sleep(member, plan, |id, news, slot| subscribe(call, member, id, news, slot));
     let told = taken.into_iter().zip(included).filter(|(_, included)| *included);
     Ok(told.map(|(taken, _)| taken).collect())
 }

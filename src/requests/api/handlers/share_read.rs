@@ -11,12 +11,13 @@
 use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::fetch_read::{self, Limits, Read};
+use super::fetch_read::{self, Limits, Read, Room};
 use super::fetch_remote::{RemoteReads, Source};
 use super::share_pick;
 use crate::api::context::Call;
@@ -25,6 +26,7 @@ use crate::api::fetch_session::{TopicRef, Wanted};
 use crate::api::share_access::Topics;
 use crate::api::share_session::{Member, Outcome};
 use crate::error::ErrorCode;
+use crate::log::news::News;
 use crate::log::view::RecordsSlice;
 use crate::log::waiters::Watch;
 use crate::share_partition::partition::{AcquireOrder, SharePartition};
@@ -143,16 +145,17 @@ impl Place {
 }
 
 /// Acquires records of `partitions`, or waits for some. The results are in the order of the partitions.
+/// None if the wait has ended because of `news` of other partitions.
 pub(in crate::api) async fn take(
     call: &Call,
     asker: &Asker<'_>,
     partitions: &[TopicIdPartition],
-    order: &Order,
-) -> Vec<Taken> {
+    (order, deadline): (&Order, Instant),
+    news: Option<&News>,
+) -> Option<Vec<Taken>> {
     if partitions.is_empty() || order.records_max == 0 || order.max_bytes == 0 {
-        return Vec::new();
+        return Some(Vec::new());
     }
-    let deadline = Instant::now() + order.max_wait;
     let mut remote = RemoteReads::default();
     loop {
         let mut places = open(call, asker, partitions, deadline).await;
@@ -166,7 +169,7 @@ pub(in crate::api) async fn take(
             // Records that a lost member acquires count as delivered. With many lost members they would be given up.
             drop(changes);
             shares.iter().for_each(|share| share.pass_on(order.watch()));
-            return Vec::new();
+            return Some(Vec::new());
         }
         if is_enough || is_over {
             let taken = acquire_all(asker.member, &mut places, order).await;
@@ -176,7 +179,7 @@ pub(in crate::api) async fn take(
                 // Before the others are woken, so that none of them is woken in the place of this one.
                 drop(changes);
                 pass_on(&places, &taken, order);
-                return taken;
+                return Some(taken);
             }
         }
         if places.iter().any(Place::has_moved) {
@@ -186,7 +189,19 @@ pub(in crate::api) async fn take(
         }
         let withheld = places.iter().filter_map(|place| place.read.as_ref()?.withheld);
         let pause_end = withheld.fold(deadline, Instant::min);
-        deadline::until(pause_end, remote.ended_or(pin!(changes.next()))).await;
+        let mut has_news = false;
+        let (mut changed, listen) = (pin!(changes.next()), |cx: &Context<'_>| {
+            news.is_some_and(|it| it.poll_urgent(cx).is_ready())
+        });
+        let next = poll_fn(|cx| {
+            let polled = changed.as_mut().poll(cx);
+            has_news = listen(cx);
+            if has_news { Poll::Ready(()) } else { polled }
+        });
+        deadline::until(pause_end, remote.ended_or(pin!(next))).await;
+        if has_news {
+            return None;
+        }
     }
 }
 
@@ -243,6 +258,7 @@ async fn read_all(
     for place in &mut *places {
         place.from = place.open_share().and_then(|share| share.next_fetch_offset());
     }
+    call.context.metrics.fetched_partitions.fetch_add(places.len() as u64, Ordering::Relaxed);
     let open = places.iter().filter(|place| place.from.is_some()).count();
     // As in Kafka, each partition has the same part of the response.
     let bytes_each = (order.max_bytes / open.max(1)).max(1);
@@ -269,8 +285,8 @@ async fn read_all(
         };
         let read = match call.context.replica(&place.id) {
             Ok(replica) => {
-                let read =
-                    fetch_read::read(&replica, &wanted, &limits, bytes_each, found == 0).await;
+                let room = Room { left: bytes_each, min_one: found == 0 };
+                let read = fetch_read::read(&replica, &wanted, &limits, room, None).await;
                 let wanted = Wanted { max_bytes: wanted.max_bytes.min(REMOTE_BYTES_MAX), ..wanted };
                 remote.complete(
                     (call, &limits),

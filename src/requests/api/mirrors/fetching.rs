@@ -4,7 +4,7 @@
 //! compared with the source's leader, on each new connection. Each fetch names that leader's epoch, so the next leader
 //! refuses it, and is compared in turn.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,6 +26,7 @@ use crate::error::ErrorCode;
 use crate::log::Log;
 use crate::replication::quota::ReplicationQuota;
 use crate::replication::session::{Asked, Outline, Session};
+use crate::together::together;
 use crate::types::{LeaderEpoch, Millis, NONE, Offset, TopicId, TopicIdPartition};
 use crate::wire::messages::fetch::{
     FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, PartitionData,
@@ -47,6 +48,11 @@ const IDLE_FETCH_MIN: Duration = Duration::from_millis(20);
 const LOGIN_PAUSE: Duration = Duration::from_secs(5);
 /// How long no record must have come before a partition offers to stop in order.
 const QUIET: Duration = Duration::from_millis(400);
+/// The least time between two looks at all partitions, for each of them. So idle ones take a bounded share of a thread,
+/// however often a busy one is fetched.
+const SWEEP_EACH: Duration = Duration::from_micros(50);
+/// The appends that run at once.
+const APPENDS_MAX: usize = 64;
 
 /// The parts that all fetchers of a link share.
 pub(super) struct Shared {
@@ -86,9 +92,24 @@ struct Slot {
     records_at: Instant,
 }
 
+/// Records that may be appended.
+struct Received {
+    led: Led,
+    /// The offset that they were fetched for, and the source's high watermark.
+    offsets: (Offset, Offset),
+    records: Bytes,
+}
+
 struct Fetcher {
     shared: Arc<Shared>,
     slots: BTreeMap<TopicIdPartition, Slot>,
+    /// The partitions whose next offset may differ from the one in the session.
+    changed: BTreeSet<TopicIdPartition>,
+    /// The ids of the topics here, by their ids at the source and by their names.
+    by_id: BTreeMap<TopicId, TopicId>,
+    by_name: BTreeMap<String, TopicId>,
+    /// The time of the next look at all partitions.
+    sweep_at: Instant,
     session: Session,
     /// The partitions of the last request, with the ids of their topics at the source.
     asked: BTreeMap<TopicIdPartition, TopicId>,
@@ -103,6 +124,10 @@ pub(super) async fn run(shared: Arc<Shared>, address: String, mut jobs: watch::R
     let mut fetcher = Fetcher {
         shared: shared.clone(),
         slots: BTreeMap::new(),
+        changed: BTreeSet::new(),
+        by_id: BTreeMap::new(),
+        by_name: BTreeMap::new(),
+        sweep_at: Instant::now(),
         session: Session::default(),
         asked: BTreeMap::new(),
         version: 0,
@@ -148,6 +173,12 @@ impl Fetcher {
             };
             self.slots.insert(id, slot);
         }
+        self.changed.extend(self.asked.keys().chain(self.slots.keys()));
+        let each = || self.slots.iter().map(|(id, slot)| (&slot.job, id.topic_id));
+        self.by_id = each().map(|(job, ours)| (job.source_topic, ours)).collect();
+        self.by_name =
+            each().map(|(job, ours)| (job.led.replica.name.topic.clone(), ours)).collect();
+        self.sweep_at = now;
     }
 
     /// Takes a partition out of the fetches for a while. It is compared again before the next one.
@@ -157,6 +188,7 @@ impl Fetcher {
             self.shared.doubt.notify_one();
         }
         (slot.end, slot.source_end, slot.retry_at) = (None, None, Instant::now() + PAUSE);
+        self.changed.insert(id);
         slot.job.led.note(halt, &mut self.reports);
     }
 
@@ -178,8 +210,12 @@ impl Fetcher {
             if jobs.has_changed().unwrap_or(false) {
                 self.adopt(jobs);
             }
-            self.compare(&connection, cluster.as_deref()).await?;
-            self.report().await;
+            let mut sweeps = Instant::now() >= self.sweep_at;
+            if sweeps {
+                self.sweep_at = Instant::now() + SWEEP_EACH * self.slots.len().min(10_000) as u32;
+                self.compare(&connection, cluster.as_deref()).await?;
+                self.report().await;
+            }
             if self.slots.values().all(|slot| slot.end.is_none()) {
                 if timeout(PAUSE, jobs.changed()).await.is_ok() {
                     self.adopt(jobs);
@@ -187,8 +223,11 @@ impl Fetcher {
             } else {
                 let asked_at = self.shared.context.clock.now();
                 self.fetch(&connection).await?;
-                self.adopt_starts(&connection).await;
-                self.note_contact(&connection, asked_at).await;
+                sweeps |= Instant::now() >= self.sweep_at;
+                if sweeps {
+                    self.adopt_starts(&connection).await;
+                    self.note_contact(&connection, asked_at).await;
+                }
                 self.report().await;
             }
             if !connection.is_open() || connection.is_late() {
@@ -210,6 +249,7 @@ impl Fetcher {
     ) -> Result<(), ClientError> {
         let now = Instant::now();
         let due = self.slots.values().filter(|slot| slot.end.is_none() && slot.retry_at <= now);
+        let due = due.filter(|slot| !slot.job.led.replica.device().is_stuck());
         let due = due.map(|slot| slot.job.clone()).collect();
         for (id, end) in comparing::compare(&self.shared.context, connection, cluster, due).await? {
             match end {
@@ -223,6 +263,7 @@ impl Fetcher {
     fn begin(&mut self, id: TopicIdPartition, end: Offset) {
         if let Some(slot) = self.slots.get_mut(&id) {
             slot.end = Some(end);
+            self.changed.insert(id);
             slot.guard = Guard::new(&slot.job.led, self.shared.context.clock.now());
             // In a session the source is silent about a partition that it knows at the same offset.
             if self.asked.contains_key(&id) {
@@ -233,26 +274,28 @@ impl Fetcher {
 
     /// The next request of the session, and its version.
     fn request(&mut self, connection: &Connection) -> Result<FetchRequest, ClientError> {
-        let mut wanted: BTreeMap<_, Option<Asked>> =
-            self.asked.keys().map(|id| (*id, None)).collect();
-        let mut ids = BTreeMap::new();
-        for (id, slot) in &self.slots {
-            let Some(fetch_offset) = slot.end else { continue };
-            let asked = Asked {
-                topic: slot.job.led.replica.name.topic.as_str().into(),
-                leader_epoch: slot.job.source_epoch,
-                fetch_offset,
-                last_fetched_epoch: NONE,
-                log_start_offset: -1,
-            };
-            wanted.insert(*id, Some(asked));
-            ids.insert(*id, slot.job.source_topic);
-        }
         // With ids, a topic that was made anew is never taken for the old one.
-        let limit = if ids.values().any(TopicId::is_zero) { 12 } else { 13 };
+        let limit = if self.by_id.keys().next().is_some_and(TopicId::is_zero) { 12 } else { 13 };
         let version = connection.version_up_to::<FetchRequest>(limit)?;
         if std::mem::replace(&mut self.version, version) != version {
             self.session.failed(None);
+        }
+        if self.session.is_full() {
+            self.changed.extend(self.slots.keys());
+        }
+        let (mut wanted, mut before) = (Vec::new(), BTreeMap::new());
+        for id in std::mem::take(&mut self.changed) {
+            before.extend(self.asked.remove_entry(&id));
+            let fetched = self.slots.get(&id).and_then(|slot| Some((&slot.job, slot.end?)));
+            self.asked.extend(fetched.map(|(job, _)| (id, job.source_topic)));
+            let asked = fetched.map(|(job, fetch_offset)| Asked {
+                topic: job.led.replica.name.topic.as_str().into(),
+                leader_epoch: job.source_epoch,
+                fetch_offset,
+                last_fetched_epoch: NONE,
+                log_start_offset: -1,
+            });
+            wanted.push((id, asked));
         }
         let mut outline = self.session.next(wanted.into_iter());
         if outline.session_epoch == 0 {
@@ -262,7 +305,6 @@ impl Fetcher {
             outline.asked.rotate_left(first);
             self.turn = self.turn.wrapping_add(1);
         }
-        let before = std::mem::replace(&mut self.asked, ids);
         Ok(fetch_request(outline, &self.asked, &before))
     }
 
@@ -278,36 +320,25 @@ impl Fetcher {
             return ClientError::check(response.error_code, None);
         }
         self.session.answered(response.session_id);
-        let (mut bytes, mut has_moved) = (0, false);
-        let (mut by_id, mut by_name) = (BTreeMap::new(), BTreeMap::new());
-        for (id, slot) in self.slots.iter().filter(|_| !response.responses.is_empty()) {
-            if self.version >= 13 {
-                by_id.insert(slot.job.source_topic, *id);
-            } else {
-                by_name.insert(slot.job.led.replica.name.topic.clone(), *id);
-            }
-        }
+        let (mut bytes, mut received) = (0, Vec::new());
         for topic in response.responses {
             let ours = match self.version >= 13 {
-                true => by_id.get(&topic.topic_id),
-                false => by_name.get(&topic.topic),
+                true => self.by_id.get(&topic.topic_id),
+                false => self.by_name.get(&topic.topic),
             };
-            let Some(&ours) = ours else { continue };
+            let Some(&topic_id) = ours else { continue };
             for data in topic.partitions {
-                let id = TopicIdPartition { partition: data.partition_index, ..ours };
+                let id = TopicIdPartition { topic_id, partition: data.partition_index };
                 let size = data.records.as_ref().map_or(0, Bytes::len);
                 bytes += size;
                 match self.take(connection, id, data).await {
-                    Ok(has_grown) => has_moved |= has_grown,
-                    Err(halt) => {
-                        self.halt(id, halt);
-                        if let Some(slot) = self.slots.get_mut(&id).filter(|_| size > 0) {
-                            slot.retry_at = Instant::now() + RECORDS_PAUSE;
-                        }
-                    }
+                    Ok(records) => received.extend(records),
+                    Err(halt) if size > 0 => self.halt_with_records(id, halt),
+                    Err(halt) => self.halt(id, halt),
                 }
             }
         }
+        let has_moved = self.append_all(&received).await;
         if !has_moved {
             sleep_until(sent_at + IDLE_FETCH_MIN).await;
         }
@@ -319,22 +350,22 @@ impl Fetcher {
         Ok(())
     }
 
-    /// Handles the source's answer for one partition. True if its log has grown.
+    /// Handles the source's answer for one partition. Gives the records to append.
     async fn take(
         &mut self,
         connection: &Connection,
         id: TopicIdPartition,
         data: PartitionData,
-    ) -> Result<bool, Halt> {
-        let Some(slot) = self.slots.get_mut(&id) else { return Ok(false) };
-        let (Some(end), context) = (slot.end, &self.shared.context) else { return Ok(false) };
+    ) -> Result<Option<Received>, Halt> {
+        let Some(slot) = self.slots.get_mut(&id) else { return Ok(None) };
+        let (Some(end), context) = (slot.end, &self.shared.context) else { return Ok(None) };
         if data.error_code == ErrorCode::OffsetOutOfRange.code() {
             let halt = slot.start.realign(context, connection, &slot.job, end).await;
             return Err(halt.unwrap_or_else(|it| it));
         }
         check(data.error_code)?;
         let (records, start) = (data.records.unwrap_or_default(), data.log_start_offset);
-        let (now, source_end) = (context.clock.now(), data.high_watermark);
+        let source_end = data.high_watermark;
         if !OFFSETS.contains(&source_end) || start > source_end {
             return Err(Halt::Problem(format!(
                 "The source says that its log runs from {start} to {source_end}."
@@ -343,16 +374,50 @@ impl Fetcher {
         slot.job.led.progress.lock().source_end = Some(source_end);
         // Before the append, because on a full disk only deleted records make room.
         slot.start.see(start);
-        if !records.is_empty() {
-            slot.records_at = Instant::now();
-            slot.guard.check(context, connection, &slot.job.led, (end, &records)).await?;
-            slot.job.led.replica.traffic().mirrored(records.len());
-            let offsets = (end, source_end);
-            let work = move |led: &Led, log: &mut Log| append(led, log, offsets, &records, now);
-            slot.end = Some(slot.job.led.appending(work).await?);
+        if records.is_empty() {
+            slot.source_end = Some(source_end);
+            return Ok(None);
         }
-        slot.source_end = Some(source_end);
-        Ok(slot.end != Some(end))
+        slot.records_at = Instant::now();
+        slot.guard.check(context, connection, &slot.job.led, (end, &records)).await?;
+        slot.job.led.replica.traffic().mirrored(records.len());
+        Ok(Some(Received { led: slot.job.led.clone(), offsets: (end, source_end), records }))
+    }
+
+    /// Has the partitions append their records, many at once. True if a log has grown.
+    async fn append_all(&mut self, received: &[Received]) -> bool {
+        let (now, mut has_moved) = (self.shared.context.clock.now(), false);
+        for some in received.chunks(APPENDS_MAX) {
+            let appends = some.iter().map(async |one| {
+                let (offsets, records) = (one.offsets, one.records.clone());
+                let work = move |led: &Led, log: &mut Log| append(led, log, offsets, &records, now);
+                let appended = one.led.replica.device().unless_stuck(one.led.appending(work)).await;
+                appended
+                    .unwrap_or_else(|_| Err(Halt::Problem("Its disk does not answer.".to_owned())))
+            });
+            for (one, appended) in some.iter().zip(together(appends).await) {
+                let id = one.led.replica.id;
+                // A source may name a partition twice, and the other time may have halted it.
+                let slot = self.slots.get_mut(&id).filter(|slot| slot.end.is_some());
+                match (appended, slot) {
+                    (Ok(end), Some(slot)) => {
+                        has_moved |= end != one.offsets.0;
+                        (slot.end, slot.source_end) = (Some(end), Some(one.offsets.1));
+                        self.changed.insert(id);
+                    }
+                    (Ok(_), None) => {}
+                    (Err(halt), _) => self.halt_with_records(id, halt),
+                }
+            }
+        }
+        has_moved
+    }
+
+    fn halt_with_records(&mut self, id: TopicIdPartition, halt: Halt) {
+        self.halt(id, halt);
+        if let Some(slot) = self.slots.get_mut(&id) {
+            slot.retry_at = Instant::now() + RECORDS_PAUSE;
+        }
     }
 
     /// Deletes what the source has deleted. A session tells that once, perhaps before the records are committed here.

@@ -15,14 +15,19 @@
 //!
 //! A session ends with its last request, or with the connection that started it. Whoever ends it releases the records
 //! that the member still holds.
+//!
+//! In a large session, partitions that stay idle are left out of the plans until they have news (`sleepers`).
 
+mod sleepers;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
+use self::sleepers::Sleepers;
 use crate::error::ErrorCode;
+use crate::log::news::{News, Slot, Subscription};
 use crate::types::TopicIdPartition;
 
 /// The epoch of a request that starts a session.
@@ -32,6 +37,12 @@ const FINAL_EPOCH: i32 = -1;
 
 /// The limit for the partitions of all sessions. Clients can name partitions that do not exist.
 const PARTITIONS_MAX: usize = 1 << 20;
+
+/// So many partitions of a session stay awake. New records wake every member that has their partition asleep, and only
+/// one of those that wait for it.
+const AWAKE_MIN: usize = 16;
+/// A partition may fall asleep after so many requests without records.
+const IDLE_REQUESTS: u8 = 8;
 
 /// A member of a share group. Its session has the same name.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -83,6 +94,14 @@ struct Known {
     id: TopicIdPartition,
     /// Whether the next response includes it in any case: it is new, or its last response had an error.
     is_due: bool,
+    /// The requests since it last had something, or was last found unable to sleep.
+    idle: u8,
+}
+
+impl Known {
+    const fn new(id: TopicIdPartition, is_due: bool) -> Self {
+        Self { id, is_due, idle: 0 }
+    }
 }
 
 #[derive(Debug)]
@@ -91,6 +110,8 @@ struct Session {
     epoch: i32,
     /// In reading order. Partitions that had records go to the end, so that none starves.
     partitions: Vec<Known>,
+    /// The other partitions.
+    sleepers: Sleepers,
     /// The connection that has started the session.
     connection: usize,
 }
@@ -165,11 +186,14 @@ impl ShareSessions {
         if is_full || self.partitions + partitions.len() > PARTITIONS_MAX {
             return Err(ErrorCode::ShareSessionLimitReached);
         }
-        let known = partitions.iter().map(|id| Known { id: *id, is_due: false }).collect();
+        let known = partitions.iter().map(|id| Known::new(*id, false)).collect();
         let (epoch, connection) = (next_epoch(INITIAL_EPOCH), address(connection));
         self.partitions += partitions.len();
         self.connections.entry(connection).or_default().push(member.clone());
-        self.sessions.insert(member.clone(), Session { epoch, partitions: known, connection });
+        self.sessions.insert(
+            member.clone(),
+            Session { epoch, partitions: known, sleepers: Sleepers::default(), connection },
+        );
         Ok(Plan { partitions, kind: Kind::First })
     }
 
@@ -178,16 +202,17 @@ impl ShareSessions {
         if session.epoch != epoch {
             return Err(ErrorCode::InvalidShareSessionEpoch);
         }
-        let before = session.partitions.len();
+        let before = session.len();
         session.change(request.named, &request.forgotten);
-        let after = session.partitions.len();
+        let after = session.len();
         let rest = self.partitions - before;
         if after > before && rest + after > PARTITIONS_MAX {
-            session.partitions.truncate(before);
+            session.partitions.truncate(before.saturating_sub(session.sleepers.len()));
             return Err(ErrorCode::ShareSessionLimitReached);
         }
         self.partitions = rest + after;
         session.epoch = next_epoch(epoch);
+        session.wake();
         let mut partitions: Vec<_> = session.partitions.iter().map(|known| known.id).collect();
         if !partitions.is_empty() {
             // As in Kafka, each request begins with another partition.
@@ -195,6 +220,41 @@ impl ShareSessions {
             partitions.rotate_left(first);
         }
         Ok(Plan { partitions, kind: Kind::Next { next_epoch: session.epoch } })
+    }
+
+    /// The session of a plan, unless it has ended, or another request has changed it.
+    fn session_of(&mut self, member: &Member, plan: &Plan) -> Option<&mut Session> {
+        let Kind::Next { next_epoch } = plan.kind else { return None };
+        self.sessions.get_mut(member).filter(|session| session.epoch == next_epoch)
+    }
+
+    /// Adds the partitions to a plan that have had news since. Gives the place of further news, if some are asleep.
+    pub(crate) fn extend(&mut self, member: &Member, plan: &mut Plan) -> Option<Arc<News>> {
+        let session = self.session_of(member, plan)?;
+        plan.partitions.extend(session.wake());
+        (session.sleepers.len() > 0).then(|| session.sleepers.news.clone())
+    }
+
+    /// After a response: lets those partitions sleep that have long been idle, and for which `subscribe` agrees.
+    pub(crate) fn let_sleep(
+        &mut self,
+        member: &Member,
+        plan: &Plan,
+        subscribe: impl Fn(TopicIdPartition, &Arc<News>, Slot) -> Option<Subscription>,
+    ) {
+        let Some(Session { partitions, sleepers, .. }) = self.session_of(member, plan) else {
+            return;
+        };
+        let mut awake = partitions.len();
+        partitions.retain_mut(|known| {
+            if known.idle < IDLE_REQUESTS || awake <= AWAKE_MIN {
+                return true;
+            }
+            known.idle = 0;
+            let sleeps = sleepers.add(known.id, |news, slot| subscribe(known.id, news, slot));
+            awake -= usize::from(sleeps);
+            !sleeps
+        });
     }
 
     /// Counts a ShareAcknowledge.
@@ -250,13 +310,14 @@ impl ShareSessions {
     /// Ends a member's session. Returns its partitions; none if there is no session.
     pub(crate) fn end(&mut self, member: &Member) -> Option<Vec<TopicIdPartition>> {
         let session = self.sessions.remove(member)?;
-        self.partitions -= session.partitions.len();
+        self.partitions -= session.len();
         if let Some(members) = self.connections.get_mut(&session.connection) {
             members.retain(|known| known != member);
             if members.is_empty() {
                 self.connections.remove(&session.connection);
             }
         }
+        // The member holds no records of the partitions that are asleep.
         Some(session.partitions.iter().map(|known| known.id).collect())
     }
 
@@ -292,17 +353,34 @@ pub(crate) struct Request {
 }
 
 impl Session {
+    fn len(&self) -> usize {
+        self.partitions.len() + self.sleepers.len()
+    }
+
+    /// Wakes the partitions with news, and gives them.
+    fn wake(&mut self) -> Vec<TopicIdPartition> {
+        let woken = self.sleepers.take_woken();
+        self.partitions.extend(woken.iter().map(|id| Known::new(*id, false)));
+        woken
+    }
+
     fn change(&mut self, named: Vec<TopicIdPartition>, forgotten: &[TopicIdPartition]) {
         // The usual case: a request without changes.
         if named.is_empty() && forgotten.is_empty() {
             return;
         }
+        named.iter().chain(forgotten).for_each(|id| self.sleepers.remove(id));
         let mut known: HashSet<_> = self.partitions.iter().map(|known| known.id).collect();
         let added = named.into_iter().filter(|id| known.insert(*id));
-        self.partitions.extend(added.map(|id| Known { id, is_due: true }));
+        self.partitions.extend(added.map(|id| Known::new(id, true)));
         if !forgotten.is_empty() {
             let forgotten: HashSet<_> = forgotten.iter().collect();
             self.partitions.retain(|known| !forgotten.contains(&known.id));
+        }
+        if self.partitions.is_empty() {
+            // A request without partitions would not wait.
+            let asleep = std::mem::take(&mut self.sleepers).into_ids();
+            self.partitions.extend(asleep.into_iter().map(|id| Known::new(id, false)));
         }
     }
 
@@ -321,6 +399,7 @@ impl Session {
                 *included = known.is_due || outcome != Outcome::Nothing;
             }
             known.is_due = outcome == Outcome::Error;
+            known.idle = if outcome == Outcome::Nothing { known.idle.saturating_add(1) } else { 0 };
             if outcome == Outcome::Records { full.push(known) } else { empty.push(known) }
         }
         empty.append(&mut full);

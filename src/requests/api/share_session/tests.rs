@@ -1,6 +1,7 @@
 //! Share sessions over several requests.
 
 use super::*;
+use crate::log::waiters::{Waiters, Watch};
 use crate::types::Uuid;
 
 const MANY: usize = 10;
@@ -146,4 +147,30 @@ fn a_response_that_was_overtaken_is_refused() {
     sessions.acknowledge(&m, 2).unwrap();
     let refused = sessions.finish(&m, &plan, &[Outcome::Records]);
     assert_eq!(refused, Err(ErrorCode::InvalidShareSessionEpoch));
+}
+
+#[test]
+fn idle_partitions_of_a_large_session_sleep_until_they_have_news() {
+    let (mut sessions, connection, m) = (ShareSessions::default(), Arc::default(), member("m"));
+    let (all, logs): (Vec<i32>, Vec<Arc<Waiters>>) =
+        (0..100).map(|at| (at, Arc::default())).unzip();
+    let subscribe = |id: TopicIdPartition, news: &Arc<News>, slot| {
+        Some(Subscription::new(&logs[id.partition as usize], Watch::HighWatermark, news, slot))
+    };
+    sessions.fetch(&m, request(0, &all, &[]), &connection, MANY).unwrap();
+    for epoch in 1..=i32::from(IDLE_REQUESTS) {
+        let plan = sessions.fetch(&m, request(epoch, &[], &[]), &connection, MANY).unwrap();
+        sessions.finish(&m, &plan, &[Outcome::Nothing; 100]).unwrap();
+        sessions.let_sleep(&m, &plan, subscribe);
+    }
+    let epoch = i32::from(IDLE_REQUESTS) + 1;
+    let mut plan = sessions.fetch(&m, request(epoch, &[], &[]), &connection, MANY).unwrap();
+    assert_eq!((plan.partitions.len(), sessions.counts().partitions), (AWAKE_MIN, 100));
+    logs[3].moved(Watch::HighWatermark, 1);
+    assert!(sessions.extend(&m, &mut plan).is_some());
+    assert_eq!(numbers(&plan)[AWAKE_MIN..], [3]);
+    // A request without partitions would be answered at once, again and again.
+    let plan =
+        sessions.fetch(&m, request(epoch + 1, &[], &numbers(&plan)), &connection, MANY).unwrap();
+    assert_eq!(plan.partitions.len(), 100 - AWAKE_MIN - 1);
 }

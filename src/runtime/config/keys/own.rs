@@ -64,6 +64,8 @@ pub static OWN: &[Key] = keys! {
         "The healer begins no move while a larger part of the brokers is gone.";
     "healer.moves.max": Int = "10", Between(1, 100), Medium, ClusterWide,
         "How many replicas the healer moves at the same time, in the whole cluster.";
+    "log.dir.response.timeout.ms": Int = "6000", AtLeast(-1), Medium, ClusterWide,
+        "How long the disk of a log directory may leave a call unanswered before its replicas hand over. -1: for ever, as in Kafka.";
     "log.encryption.key": String = "", Any, Medium, ClusterWide,
         "The encryption.key of topics that have none of their own.";
     "logging.format": String = "text", OneOf(&["text", "json"]), Low, ReadOnly,
@@ -73,7 +75,7 @@ pub static OWN: &[Key] = keys! {
     "remote.log.orphan.sweep.interval.ms": Long = "86400000", AtLeast(-1), Low, ReadOnly,
         "How often a leader looks for remains of unfinished copies in remote storage. -1: never.";
     "replica.page.cache.bytes": Long = "67108864", AtLeast(-1), Low, ClusterWide,
-        "How many of its newest bytes a follower keeps in the page cache. -1: as many as the system likes, as in Kafka.";
+        "How many of their newest bytes the followers of a broker keep in the page cache, all together. -1: as many as the system likes, as in Kafka.";
     "rest.consumer.instance.timeout.ms": Int = "300000", AtLeast(1), Low, ReadOnly,
         "How long a consumer instance of the HTTP interface lives without a call.";
     "rest.consumer.instances.max": Int = "256", AtLeast(0), Low, ReadOnly,
@@ -102,6 +104,8 @@ pub static OWN: &[Key] = keys! {
         "Whether brokers with a schema registry refuse to delete its topic, to add partitions, and to change its cleanup.policy.";
     "schema.registry.topic.replication.factor": Short = "3", AtLeast(1), Medium, ReadOnly,
         "The number of replicas of a new topic for schemas, or fewer if the cluster has fewer brokers.";
+    "serving.threads": Int = "0", Between(0, 1024), Low, ReadOnly,
+        "The number of threads that serve connections. 0: three for every four cores that the process may use.";
     "ssl.crl.location": String = "", Any, Medium, PerBroker,
         "Files with lists of revoked certificates, separated by commas.";
 };

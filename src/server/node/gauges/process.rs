@@ -5,6 +5,7 @@ use std::sync::OnceLock;
 use super::family;
 use crate::clock::Clock;
 use crate::config::Config;
+use crate::device::{Health, Waits};
 use crate::log::manager::LogManager;
 use crate::metrics::{Family, Sample};
 
@@ -95,9 +96,15 @@ fn disks(logs: &LogManager) -> Vec<Family> {
         value,
     };
     let (mut offline, mut free, mut total) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut hung, mut waits) = (Vec::new(), Vec::new());
     for dir in logs.dirs() {
+        let (device, Waits { read, write, long }) = (dir.device(), dir.device().waits());
+        hung.push(labelled("log_dir", dir.path(), super::flag(device.health() != Health::Healthy)));
+        waits.push(labelled("log_dir", dir.path(), read.max(write).max(long).as_secs_f64()));
         offline.push(labelled("logDirectory", dir.path(), super::flag(dir.is_offline())));
-        if let Ok(disk) = rustix::fs::statvfs(dir.path()) {
+        if !device.is_stuck()
+            && let Ok(disk) = rustix::fs::statvfs(dir.path())
+        {
             let bytes = |blocks: u64| (blocks * disk.f_frsize) as f64;
             free.push(labelled("log_dir", dir.path(), bytes(disk.f_bavail)));
             total.push(labelled("log_dir", dir.path(), bytes(disk.f_blocks)));
@@ -114,6 +121,21 @@ fn disks(logs: &LogManager) -> Vec<Family> {
             "kafka_log_logmanager_logdirectoryoffline",
             "1 when the log directory has failed.",
             offline,
+        ),
+        family(
+            "vltava_log_dir_hung",
+            "1 while the disk of a log directory does not answer, or is recovering from that.",
+            hung,
+        ),
+        family(
+            "vltava_log_dir_wait_seconds",
+            "The age of the oldest call that waits for the disk of a log directory.",
+            waits,
+        ),
+        Family::counter(
+            "vltava_serving_thread_disk_calls_total",
+            "Calls that may wait for a disk, made by a thread that serves sockets. It should stay at 0.",
+            logs.devices().iter().map(|device| device.serving_calls()).sum::<u64>() as f64,
         ),
         family("vltava_log_dir_free_bytes", "Room on the disk of a log directory.", free),
         family("vltava_log_dir_total_bytes", "The size of the disk of a log directory.", total),

@@ -108,7 +108,10 @@ impl<'a> Sizes<'a> {
 
     /// Bytes of records of a replica whose log is at rest; none if there has been no time yet to read them.
     pub(super) fn at_rest(&self, one: &Known, replica: &Replica) -> Option<u64> {
-        if one.size_at_rest.get().is_none() && self.clock.monotonic() < self.until {
+        if one.size_at_rest.get().is_none()
+            && self.clock.monotonic() < self.until
+            && !replica.device().is_stuck()
+        {
             let size = self.logs.size_at_rest(replica.log_dir(), &replica.name);
             one.size_at_rest.set(size.ok());
         }

@@ -1,4 +1,4 @@
-//! How busy the threads are that serve connections and partitions.
+//! How busy the threads are that serve connections.
 //!
 //! Kafka has threads for the network and others for the requests, and the idle share of both is on every dashboard.
 //! Here the same threads do both, so both series have the same value: the average share of time in which a thread waits

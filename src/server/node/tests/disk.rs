@@ -126,7 +126,7 @@ fn a_full_disk_is_named_and_deletions_free_its_room_at_once() {
         // Sooner than `file.delete.delay.ms`. Files in memory keep their room when they are removed.
         tokio::time::timeout(Duration::from_secs(50), gone).await.expect("it is removed at once");
         files.set_capacity(None);
-        assert_eq!(unready(&node.parts), [""; 0]);
+        until(|| unready(&node.parts).is_empty()).await;
         node.stop().await;
     });
 }

@@ -7,6 +7,7 @@ mod cordoned;
 mod dead_letters;
 mod disk;
 mod diskless;
+mod hanging;
 mod harness;
 mod health;
 mod heartbeats;
@@ -33,5 +34,6 @@ mod tiering;
 mod tree;
 mod turns;
 mod vulnerabilities;
+mod wide;
 
 use crate::client::requests;

@@ -59,11 +59,11 @@ impl Home {
     }
 }
 
-fn replica(node: &Node, topic: &str, partition: i32) -> Option<Arc<Replica>> {
+pub(super) fn replica(node: &Node, topic: &str, partition: i32) -> Option<Arc<Replica>> {
     node.parts.table.find(&TopicPartition::new(topic, partition))
 }
 
-fn leads(node: &Node, topic: &str, partition: i32) -> bool {
+pub(super) fn leads(node: &Node, topic: &str, partition: i32) -> bool {
     replica(node, topic, partition).is_some_and(|replica| replica.leads())
 }
 
@@ -113,7 +113,7 @@ async fn compare(nodes: [&Node; 2], topic: &str, end: Offset) {
 }
 
 /// The controller, and how others find it: the voters and the cluster's id.
-async fn controller() -> (Node, String, String) {
+pub(super) async fn controller() -> (Node, String, String) {
     let (voters, cluster_id) = (voters(), Uuid::random().to_string());
     let (_, listener) = voters.split_once('@').expect("an id and an address");
     let listeners = format!("CONTROLLER://{listener}");

@@ -41,9 +41,12 @@ fn a_produce_of_many_packed_batches_takes_turns() {
     actix_rt::System::new().block_on(async {
         let node = Node::fresh(&[]).await;
         node.ask(&create("t", PARTITIONS, &[]), CREATE).await.expect("an answer");
-        let session = session(ListenerKind::Broker, "User:ANONYMOUS");
-        let answer = node.ask_as(&session, &packed(), PRODUCE).await.expect("an answer");
-        assert!(session.is_long.load(Ordering::Relaxed), "it fits into a turn");
+        let (session, request) = (session(ListenerKind::Broker, "User:ANONYMOUS"), packed());
+        let (answer, is_long) = tokio::join!(biased; node.ask_as(&session, &request, PRODUCE), async {
+            session.is_long.load(Ordering::Relaxed)
+        });
+        assert!(is_long, "it was unpacked on the connection's thread");
+        let answer = answer.expect("an answer");
         for (partition, index) in answer.responses[0].partition_responses.iter().zip(0..) {
             let found = (partition.index, partition.error_code, partition.base_offset);
             assert_eq!(found, (index, 0, 0));

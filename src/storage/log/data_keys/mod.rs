@@ -36,7 +36,7 @@ use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 pub use upkeep::KeysTask;
 
 use super::files::disk::Disk;
-use super::files::{Durability, write_new};
+use super::files::{Durability, page_cache, write_new};
 use super::names::{self, Directory};
 use super::scan::{Bad, Scanner};
 use super::segment::{Place, Segment};
@@ -200,7 +200,11 @@ impl Place {
     }
 
     fn table(&self) -> Result<MappedMutexGuard<'_, Table>, Error> {
-        let mut table = self.data_keys.table.lock();
+        // The writer holds the lock while it adds a key to the file.
+        let mut table = match self.data_keys.table.try_lock() {
+            Some(table) => table,
+            None => page_cache::may_wait().map(|()| self.data_keys.table.lock())?,
+        };
         if table.is_none() {
             let path = self.keys_path();
             let read = match self.files.read(&path) {

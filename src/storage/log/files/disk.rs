@@ -3,15 +3,17 @@
 //! Files are not mapped into memory, so an error of the disk is the error of a call and not a signal.
 
 use std::fs;
-use std::io::{self, IoSlice};
+use std::io::{self, IoSlice, IoSliceMut};
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
-use rustix::fs::{FallocateFlags, FlockOperation};
+use rustix::fs::{FallocateFlags, FlockOperation, OFlags};
+use rustix::io::{Errno, ReadWriteFlags};
 
 use super::{Entry, File, Files, Volume};
+use crate::blocking::DropAside;
 use crate::types::Millis;
 
 /// The most slices that one call of `pwritev` takes (`IOV_MAX`).
@@ -34,10 +36,13 @@ impl Disk {
 
 /// A file on the disk.
 #[derive(Debug)]
-struct DiskFile(Arc<fs::File>);
+struct DiskFile(DropAside<fs::File>);
 
 fn opened(file: fs::File) -> Arc<dyn File> {
-    Arc::new(DiskFile(Arc::new(file)))
+    // Otherwise each read behind a write changes the inode, and that waits for the file system's journal. Only the
+    // file's owner may ask for this.
+    let _ = rustix::fs::fcntl_setfl(&file, OFlags::NOATIME);
+    Arc::new(DiskFile(DropAside::new(file)))
 }
 
 impl File for DiskFile {
@@ -49,6 +54,28 @@ impl File for DiskFile {
                 Ok(more) => read += more,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Err(error),
+            }
+        }
+        Ok(read)
+    }
+
+    fn read_cached_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        let mut read = 0;
+        while read < buffer.len() {
+            let rest = &mut [IoSliceMut::new(&mut buffer[read..])];
+            match rustix::io::preadv2(
+                &*self.0,
+                rest,
+                position + read as u64,
+                ReadWriteFlags::NOWAIT,
+            ) {
+                Ok(0) => break,
+                Ok(more) => read += more,
+                Err(Errno::INTR) => {}
+                Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL | Errno::PERM) => {
+                    return Err(io::ErrorKind::Unsupported.into());
+                }
+                Err(error) => return Err(error.into()),
             }
         }
         Ok(read)
@@ -68,7 +95,7 @@ impl File for DiskFile {
                     position += written as u64;
                     IoSlice::advance_slices(&mut slices, written);
                 }
-                Err(rustix::io::Errno::INTR) => {}
+                Err(Errno::INTR) => {}
                 Err(error) => return Err(error.into()),
             }
         }
@@ -80,7 +107,6 @@ impl File for DiskFile {
     }
 
     fn allocate(&self, position: u64, len: u64) -> io::Result<()> {
-        use rustix::io::Errno;
         // The size stays the same, so that a reader never finds zeros behind the last batch.
         match rustix::fs::fallocate(&*self.0, FallocateFlags::KEEP_SIZE, position, len) {
             Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(()),
@@ -96,7 +122,7 @@ impl File for DiskFile {
         Ok(self.0.metadata()?.len())
     }
 
-    fn as_std(&self) -> Option<&Arc<fs::File>> {
+    fn as_std(&self) -> Option<&fs::File> {
         Some(&self.0)
     }
 }
@@ -211,7 +237,7 @@ impl Files for Disk {
         // Java takes the same kind of lock, so this node and an Apache Kafka cannot use the directory at the same time.
         match rustix::fs::fcntl_lock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => Ok(Some(opened(file))),
-            Err(rustix::io::Errno::AGAIN | rustix::io::Errno::ACCESS) => Ok(None),
+            Err(Errno::AGAIN | Errno::ACCESS) => Ok(None),
             Err(error) => Err(error.into()),
         }
     }

@@ -25,7 +25,10 @@ pub mod disk;
 // Memory with faults.
 pub mod memory;
 
-// Reports broken devices.
+// Reads that must not wait, and the hints for the page cache.
+pub mod page_cache;
+
+// Reports broken devices, and calls that wait.
 pub mod watched;
 
 /// An entry of a directory.
@@ -50,6 +53,12 @@ pub struct Volume {
 pub trait File: Send + Sync + fmt::Debug {
     /// Reads into `buffer` from `position`; fewer bytes than asked only at the end of the file.
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize>;
+
+    /// As [`File::read_at`], without waiting for the disk. Errors: `WouldBlock` if some of the bytes are not in the
+    /// page cache; `Unsupported` if the file system cannot tell.
+    fn read_cached_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        self.read_at(buffer, position)
+    }
 
     /// Writes all of `bytes` at `position`.
     fn write_at(&self, bytes: &[u8], position: u64) -> io::Result<()> {
@@ -78,7 +87,7 @@ pub trait File: Send + Sync + fmt::Debug {
     }
 
     /// The file as the kernel knows it, for `sendfile`; none for a file in memory.
-    fn as_std(&self) -> Option<&Arc<std::fs::File>> {
+    fn as_std(&self) -> Option<&std::fs::File> {
         None
     }
 }

@@ -3,20 +3,27 @@
 //!
 //! Only errors of the device count. Too many open files or a missing file concern the caller alone. A full disk is
 //! reported to the directory's [`Room`], and records are refused while that is full. This layer never repeats a call.
+//!
+//! Each call is registered with the directory's [`Device`] while it runs, so that a disk which hangs is noticed.
 
 use std::fmt;
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use rustix::io::Errno;
 
-use super::{Entry, File, Files, Volume};
+use super::{Entry, File, Files, Volume, page_cache};
+use crate::blocking::is_serving;
+use crate::device::{Call, Device, Running};
 use crate::error::{is_disk_full, is_shortage};
 use crate::log::failed_sync;
 use crate::log::room::{Room, holds_records};
 use crate::types::Millis;
+
+/// On a file system that cannot tell, so many bytes before the end of the last write count as being in the page cache.
+const RECENT_BYTES: u64 = 16 << 20;
 
 /// Called when a directory has failed.
 type Told = Box<dyn Fn() + Send + Sync>;
@@ -25,6 +32,7 @@ type Told = Box<dyn Fn() + Send + Sync>;
 pub struct Failures {
     dirs: Vec<(PathBuf, AtomicBool)>,
     rooms: Vec<Room>,
+    devices: Arc<[Arc<Device>]>,
     /// The file system, not watched.
     files: Arc<dyn Files>,
     told: OnceLock<Told>,
@@ -69,17 +77,34 @@ fn is_of_device_in_sync(error: &io::Error) -> bool {
     error.raw_os_error().is_some() && !is_of_caller && !is_shortage(error)
 }
 
+/// Whether a read from the page cache must be made again on the disk.
+fn is_miss(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Unsupported)
+}
+
 impl Failures {
     /// The directories `dirs`, none of which has failed.
     pub fn new(dirs: &[PathBuf], files: &Arc<dyn Files>) -> Arc<Self> {
         let rooms = dirs.iter().map(|dir| Room::new(dir.clone(), files.clone())).collect();
+        let devices = dirs.iter().map(|_| Arc::default()).collect();
         let dirs = dirs.iter().map(|dir| (dir.clone(), AtomicBool::new(false))).collect();
-        Arc::new(Self { dirs, rooms, files: files.clone(), told: OnceLock::new() })
+        Arc::new(Self { dirs, rooms, devices, files: files.clone(), told: OnceLock::new() })
     }
 
     /// The room in the directory with the index `at`.
     pub(in crate::log) fn room(&self, at: usize) -> &Room {
         &self.rooms[at]
+    }
+
+    /// The disks of all directories.
+    pub(in crate::log) const fn devices(&self) -> &Arc<[Arc<Device>]> {
+        &self.devices
+    }
+
+    /// Registers a call in the directory `at`, unless this thread must not wait.
+    fn begin(&self, at: Option<usize>, call: Call) -> io::Result<Option<Running<'_>>> {
+        page_cache::may_wait()?;
+        Ok(at.map(|at| self.devices[at].begin(call)))
     }
 
     /// Whether the directory with the index `at` has failed.
@@ -142,33 +167,33 @@ impl WatchedFiles {
 
     fn call<T>(
         &self,
-        path: &Path,
+        (kind, path): (Call, &Path),
         call: impl FnOnce(&dyn Files) -> io::Result<T>,
     ) -> io::Result<T> {
-        let result = call(&*self.files);
-        if result.is_ok() {
-            return result;
-        }
-        self.failures.heed(self.failures.holder(path), result, is_of_device)
+        let holder = self.failures.holder(path);
+        let _running = self.failures.begin(holder, kind)?;
+        self.failures.heed(holder, call(&*self.files), is_of_device)
     }
 
     fn watched(&self, path: &Path, file: Arc<dyn File>) -> Arc<dyn File> {
         let (holder, failures) = (self.failures.holder(path), self.failures.clone());
-        Arc::new(WatchedFile { file, holder, holds_records: holds_records(path), failures })
+        let (holds_records, written_end) = (holds_records(path), AtomicU64::new(0));
+        Arc::new(WatchedFile { file, holder, holds_records, written_end, failures })
     }
 }
 
 impl Files for WatchedFiles {
     fn open(&self, path: &Path) -> io::Result<Arc<dyn File>> {
-        self.call(path, |files| files.open(path)).map(|file| self.watched(path, file))
+        self.call((Call::Read, path), |files| files.open(path)).map(|file| self.watched(path, file))
     }
 
     fn create(&self, path: &Path) -> io::Result<Arc<dyn File>> {
-        self.call(path, |files| files.create(path)).map(|file| self.watched(path, file))
+        self.call((Call::Write, path), |files| files.create(path))
+            .map(|file| self.watched(path, file))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        self.call(from, |files| files.rename(from, to))
+        self.call((Call::Write, from), |files| files.rename(from, to))
     }
 
     fn link(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -177,42 +202,41 @@ impl Files for WatchedFiles {
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        self.call(path, |files| files.remove(path))
+        self.call((Call::Long, path), |files| files.remove(path))
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
-        self.call(path, |files| files.create_dir(path))
+        self.call((Call::Write, path), |files| files.create_dir(path))
     }
 
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
-        self.call(path, |files| files.remove_dir(path))
+        self.call((Call::Long, path), |files| files.remove_dir(path))
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<Entry>> {
-        self.call(dir, |files| files.list(dir))
+        self.call((Call::Read, dir), |files| files.list(dir))
     }
 
     fn fsync_dir(&self, dir: &Path) -> io::Result<()> {
-        match self.files.fsync_dir(dir) {
-            Ok(()) => Ok(()),
-            failed => self.failures.heed(self.failures.holder(dir), failed, is_of_device_in_sync),
-        }
+        let holder = self.failures.holder(dir);
+        let _running = self.failures.begin(holder, Call::Long)?;
+        self.failures.heed(holder, self.files.fsync_dir(dir), is_of_device_in_sync)
     }
 
     fn len(&self, path: &Path) -> io::Result<u64> {
-        self.call(path, |files| files.len(path))
+        self.call((Call::Read, path), |files| files.len(path))
     }
 
     fn release_reserve(&self, path: &Path) -> io::Result<()> {
-        self.call(path, |files| files.release_reserve(path))
+        self.call((Call::Long, path), |files| files.release_reserve(path))
     }
 
     fn modified(&self, path: &Path) -> io::Result<Millis> {
-        self.call(path, |files| files.modified(path))
+        self.call((Call::Read, path), |files| files.modified(path))
     }
 
     fn set_modified(&self, path: &Path, time: Millis) -> io::Result<()> {
-        self.call(path, |files| files.set_modified(path, time))
+        self.call((Call::Write, path), |files| files.set_modified(path, time))
     }
 
     fn volume(&self, dir: &Path) -> Option<Volume> {
@@ -228,11 +252,11 @@ impl Files for WatchedFiles {
     }
 
     fn lock(&self, path: &Path) -> io::Result<Option<Arc<dyn File>>> {
-        self.call(path, |files| files.lock(path))
+        self.call((Call::Write, path), |files| files.lock(path))
     }
 
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
-        self.call(path, |files| files.read(path))
+        self.call((Call::Read, path), |files| files.read(path))
     }
 }
 
@@ -241,10 +265,16 @@ struct WatchedFile {
     file: Arc<dyn File>,
     holder: Option<usize>,
     holds_records: bool,
+    /// The end of the last write.
+    written_end: AtomicU64,
     failures: Arc<Failures>,
 }
 
 impl WatchedFile {
+    fn begin(&self, call: Call) -> io::Result<Option<Running<'_>>> {
+        self.failures.begin(self.holder, call)
+    }
+
     fn heed<T>(&self, result: io::Result<T>) -> io::Result<T> {
         self.failures.heed(self.holder, result, is_of_device)
     }
@@ -252,10 +282,32 @@ impl WatchedFile {
 
 impl File for WatchedFile {
     fn read_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        if (is_serving() || page_cache::is_cached_only()) && !page_cache::has_missed() {
+            match self.read_cached_at(buffer, position) {
+                Err(error) if is_miss(&error) => {}
+                read => return read,
+            }
+        }
+        let _running = self.begin(Call::Read)?;
         self.heed(self.file.read_at(buffer, position))
     }
 
+    fn read_cached_at(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        if self.holder.is_some_and(|at| self.failures.devices[at].misses_cache()) {
+            return Err(io::ErrorKind::WouldBlock.into());
+        }
+        let end = self.written_end.load(Ordering::Relaxed);
+        let is_recent = (end.saturating_sub(RECENT_BYTES)..end).contains(&position);
+        self.heed(match self.file.read_cached_at(buffer, position) {
+            Err(error) if error.kind() == io::ErrorKind::Unsupported && is_recent => {
+                self.file.read_at(buffer, position)
+            }
+            read => read,
+        })
+    }
+
     fn pwritev(&self, slices: &mut [IoSlice<'_>], position: u64) -> io::Result<()> {
+        let _running = self.begin(Call::Write)?;
         let Some(room) = self.holder.map(|at| self.failures.room(at)) else {
             return self.file.pwritev(slices, position);
         };
@@ -268,10 +320,12 @@ impl File for WatchedFile {
         if written.as_ref().is_err_and(is_disk_full) {
             room.ran_out(bytes);
         }
+        self.written_end.store(position + bytes, Ordering::Relaxed);
         self.heed(written)
     }
 
     fn fdatasync(&self) -> io::Result<()> {
+        let _running = self.begin(Call::Long)?;
         let (synced, failures) = (self.file.fdatasync(), &self.failures);
         if let (Err(error), Some(at)) = (&synced, self.holder) {
             // The note may need the reserve, and must be there before the failure ends the process.
@@ -284,6 +338,7 @@ impl File for WatchedFile {
     }
 
     fn allocate(&self, position: u64, len: u64) -> io::Result<()> {
+        let _running = self.begin(Call::Long)?;
         let is_full = self.holder.is_some_and(|at| self.failures.room(at).is_full());
         match if is_full { Err(Errno::NOSPC.into()) } else { self.file.allocate(position, len) } {
             // Much room may be left, though not that much.
@@ -293,14 +348,16 @@ impl File for WatchedFile {
     }
 
     fn truncate(&self, len: u64) -> io::Result<()> {
+        let _running = self.begin(Call::Long)?;
         self.heed(self.file.truncate(len))
     }
 
     fn len(&self) -> io::Result<u64> {
+        let _running = self.begin(Call::Read)?;
         self.heed(self.file.len())
     }
 
-    fn as_std(&self) -> Option<&Arc<std::fs::File>> {
+    fn as_std(&self) -> Option<&std::fs::File> {
         self.file.as_std()
     }
 }

@@ -22,6 +22,8 @@
 //! cannot be written. A full disk, or a lack of descriptors or memory, takes nothing offline. Any other error in
 //! opening a log concerns its partition alone.
 
+mod checkpoints;
+
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -29,7 +31,6 @@ use std::sync::Arc;
 
 use super::cache::{Cache, Limits};
 use super::checkpoint;
-use super::checkpointed_offsets::FILES;
 use super::directory_ids;
 use super::failed_sync;
 use super::files::watched::{Failures, WatchedFiles};
@@ -40,6 +41,7 @@ use super::partition_metadata;
 use super::settings::LogSettings;
 use super::view::{LogOffsets, PartitionView};
 use super::{Log, OpenOptions, Owner};
+use crate::device::Device;
 use crate::encryption::MasterKeys;
 use crate::error::{Error, is_shortage};
 use crate::types::{METADATA_TOPIC, Millis, Offset, TopicId, TopicPartition, Uuid};
@@ -140,14 +142,19 @@ impl LogManager {
         &self.dirs
     }
 
+    /// The disks of the log directories, in the same order.
+    pub fn devices(&self) -> &Arc<[Arc<Device>]> {
+        self.failures.devices()
+    }
+
     /// Whether the log directory with this index exists, and has not failed.
     pub fn is_working(&self, log_dir: usize) -> bool {
         self.dirs.get(log_dir).is_some_and(|dir| !dir.is_offline())
     }
 
-    /// Whether the log directory with this index takes no records for lack of room.
+    /// Whether the log directory with this index takes no records for lack of room. Never waits for the disk.
     pub fn is_full(&self, log_dir: usize) -> bool {
-        self.dirs.get(log_dir).is_some_and(|dir| !dir.is_offline() && dir.room().is_full())
+        self.dirs.get(log_dir).is_some_and(|dir| !dir.is_offline() && dir.room().was_full())
     }
 
     /// Has `told` called whenever a log directory fails, on the thread that notices.
@@ -173,23 +180,30 @@ impl LogManager {
     /// The directories in all log directories that are not offline. Opens no file. Leaves out the logs that this
     /// process is creating: they have the names of deleted ones until they are complete.
     pub fn discover(&self) -> Result<Vec<Discovered>, Error> {
+        let each = (0..self.dirs.len()).map(|log_dir| self.discover_in(log_dir));
+        Ok(each.collect::<Result<Vec<_>, _>>()?.concat())
+    }
+
+    /// The same for one log directory.
+    pub fn discover_in(&self, log_dir: usize) -> Result<Vec<Discovered>, Error> {
         let mut found = Vec::new();
-        for (log_dir, dir) in self.dirs.iter().enumerate().filter(|(_, dir)| !dir.is_offline()) {
-            let entries = match self.files.list(&dir.path) {
-                Ok(entries) => entries,
-                Err(error) if is_shortage(&error) => return Err(error.into()),
-                Err(error) => {
-                    dir.set_offline(&error);
-                    continue;
-                }
-            };
-            for entry in entries.into_iter().filter(|entry| entry.is_dir) {
-                let kind = names::directory(&entry.name);
-                let is_being_made = matches!(&kind, Directory::Deleted(at)
-                    if entry.name == names::deleted(at, self.life));
-                if kind != Directory::Other && !is_being_made {
-                    found.push(Discovered { log_dir, path: dir.path.join(entry.name), kind });
-                }
+        let Some(dir) = self.dirs.get(log_dir).filter(|dir| !dir.is_offline()) else {
+            return Ok(found);
+        };
+        let entries = match self.files.list(&dir.path) {
+            Ok(entries) => entries,
+            Err(error) if is_shortage(&error) => return Err(error.into()),
+            Err(error) => {
+                dir.set_offline(&error);
+                return Ok(found);
+            }
+        };
+        for entry in entries.into_iter().filter(|entry| entry.is_dir) {
+            let kind = names::directory(&entry.name);
+            let is_being_made = matches!(&kind, Directory::Deleted(at)
+                if entry.name == names::deleted(at, self.life));
+            if kind != Directory::Other && !is_being_made {
+                found.push(Discovered { log_dir, path: dir.path.join(entry.name), kind });
             }
         }
         Ok(found)
@@ -205,7 +219,8 @@ impl LogManager {
     ) -> Option<usize> {
         let usable = || (0..self.dirs.len()).filter(|at| !self.dirs[*at].is_offline());
         let open = usable().filter(|at| !is_cordoned(&self.dirs[*at].path));
-        let emptiest = open.min_by_key(|at| partitions.get(*at).copied().unwrap_or(0));
+        let count = |at: &usize| partitions.get(*at).copied().unwrap_or(0);
+        let emptiest = open.min_by_key(|at| (self.dirs[*at].device().is_stuck(), count(at)));
         emptiest.or_else(|| usable().next())
     }
 
@@ -442,44 +457,6 @@ impl LogManager {
         let bases: BTreeSet<_> = bases.collect();
         let active = bases.last().copied().unwrap_or(0);
         bases.len() > 1 && self.cleaned(log_dir, at).is_none_or(|end| end < active)
-    }
-
-    /// Writes all checkpoint files. If that fails, the log directory goes offline, except for a shortage.
-    pub fn write_checkpoints(&self) {
-        FILES.into_iter().for_each(|name| self.write_checkpoint(name));
-    }
-
-    /// Writes the checkpoint files of that name that have changed. If that fails, the log directory goes offline,
-    /// except for a shortage.
-    pub fn write_checkpoint(&self, name: &'static str) {
-        for dir in self.dirs.iter().filter(|dir| !dir.is_offline()) {
-            if let Err(error) = self.write_checkpoint_of(dir, name) {
-                // The old file still exists, and the next attempt is soon.
-                if error.is_shortage() {
-                    tracing::warn!(path = %dir.path.display(), name, %error, "a checkpoint is written later");
-                    continue;
-                }
-                dir.set_offline(&error);
-            }
-        }
-    }
-
-    /// Writes a checkpoint file. The lock on the offsets is not held during the write.
-    fn write_checkpoint_of(&self, dir: &LogDir, name: &'static str) -> Result<(), Error> {
-        let _writing = dir.writing.lock();
-        let Some(text) = dir.checkpointed.lock().take_text(name) else { return Ok(()) };
-        let written = checkpoint::write(&*self.files, &dir.path.join(name), &text);
-        dir.checkpointed.lock().written(name, written.is_ok());
-        written
-    }
-
-    /// Writes the checkpoint files without a deleted log, before another log gets its name. One write does this for all
-    /// logs that were deleted until then.
-    fn write_off(&self, dir: &LogDir, at: &TopicPartition) -> Result<(), Error> {
-        if !dir.checkpointed.lock().has_trace(at) {
-            return Ok(());
-        }
-        FILES.into_iter().try_for_each(|name| self.write_checkpoint_of(dir, name))
     }
 
     /// Whether a partition's directory has records, or files that wait for their removal. Opens no file.

@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use crate::error::Error;
 use crate::log::cache::Cache;
 use crate::log::data_keys::DataKeys;
-use crate::log::files::{File, Files, remove_if_there};
+use crate::log::files::{File, Files, page_cache, remove_if_there};
 use crate::log::flush::SyncFailures;
 use crate::log::index::{self, Index, OffsetEntry, TimeEntry};
 use crate::log::names;
@@ -375,7 +375,9 @@ impl Segment {
             if first.is_some_and(|first| self.leads(hint, &first)) {
                 return (scanner, first);
             }
-            tracing::warn!(path = %self.path(names::INDEX).display(), ?hint, "index entry points nowhere");
+            if !page_cache::has_missed() {
+                tracing::warn!(path = %self.path(names::INDEX).display(), ?hint, "index entry points nowhere");
+            }
         }
         (Scanner::headers(file, otherwise, end, self.base_offset), None)
     }

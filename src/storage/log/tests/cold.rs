@@ -52,12 +52,12 @@ fn served(log: &Log) -> Result<Batches, (Batches, Error)> {
 fn batches_found_on_disk_are_checked_once_and_appended_ones_never() {
     let (files, batches) = closed();
     let mut log = reopened(&files);
-    assert!(log.view().is_cold(0) && log.view().is_cold(BATCHES * 2 - 1));
-    assert!(!log.view().is_cold(BATCHES * 2));
+    assert!(needs_disk(&log, 0) && needs_disk(&log, BATCHES * 2 - 1));
+    assert!(!needs_disk(&log, BATCHES * 2));
     assert_eq!(served(&log).expect("sound"), batches);
-    assert!(!log.view().is_cold(0) && !log.view().is_cold(BATCHES * 2 - 1));
+    assert!(!needs_disk(&log, 0) && !needs_disk(&log, BATCHES * 2 - 1));
     let at = append(&mut log, batch(2, 20, NOW)).unwrap().base_offset;
-    assert!(!log.view().is_cold(at));
+    assert!(!needs_disk(&log, at));
     // Damage that comes after the check is not looked for again: memory has caused it, not the disk.
     files.flip_bit(&dir().join(names::file(0, names::LOG)), 8 * 70).unwrap();
     assert_eq!(served(&log).expect("not checked again").len(), batches.len() + 1);

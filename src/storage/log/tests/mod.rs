@@ -190,3 +190,10 @@ pub(super) fn offsets(log: &Log, offset: Offset) -> Vec<(Offset, Offset)> {
 pub(super) fn code<T: std::fmt::Debug>(result: Result<T, Error>) -> ErrorCode {
     result.unwrap_err().code()
 }
+
+/// Whether a read of the batch at `from` would have to wait.
+fn needs_disk(log: &Log, from: Offset) -> bool {
+    let up_to = log.log_end_offset();
+    let range = super::view::ReadRange { from, up_to, max_bytes: 0, min_one: true };
+    log.view().read_cached(range, 0).is_none()
+}

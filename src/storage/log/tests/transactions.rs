@@ -229,7 +229,7 @@ fn aborted_transactions_of_a_log_at_rest_are_read_once() {
     let log = open_with(&files, small(), &closed);
     let found = read(&log);
     // The records were checked already, but this call would read them again.
-    assert!(!log.view().is_cold(0) && found.known_aborted_transactions(0).is_none());
+    assert!(!needs_disk(&log, 0) && found.known_aborted_transactions(0).is_none());
     assert_eq!(found.aborted_transactions(0).unwrap().len(), 1);
     assert_eq!(read(&log).known_aborted_transactions(0).unwrap().len(), 1);
 }

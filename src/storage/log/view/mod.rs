@@ -8,6 +8,7 @@
 //! again), the lock on `ends` is held over both, and [`PartitionView::read`] reads them under it.
 
 mod batches;
+mod cached;
 mod reading;
 
 use std::collections::VecDeque;
@@ -19,6 +20,7 @@ use arc_swap::ArcSwap;
 use parking_lot::{Mutex, RwLock};
 
 pub use batches::{BatchWalk, PlacedBatch, slices_of};
+pub use cached::ReadRange;
 pub use reading::{FetchData, RecordsSlice, decrypt};
 
 use crate::log::epochs::{EpochEntry, Epochs};
@@ -105,8 +107,6 @@ pub struct PartitionView {
     first_unstable_offset: AtomicI64,
     log_end_offset: AtomicI64,
     recovery_point: AtomicI64,
-    /// Records below this were found on the disk when the log was opened.
-    cold_end: AtomicI64,
     /// The first and the end of the offsets without records that the log ended in, when it was opened or last cut.
     final_gap: (AtomicI64, AtomicI64),
     /// The leader epoch, shifted left by one, and whether this node leads in the lowest bit: both change at once.
@@ -134,7 +134,6 @@ impl PartitionView {
             first_unstable_offset: AtomicI64::new(Offset::MAX),
             log_end_offset: AtomicI64::new(0),
             recovery_point: AtomicI64::new(0),
-            cold_end: AtomicI64::new(0),
             final_gap: Default::default(),
             leadership: AtomicI64::new(pack(false, NONE)),
             offline: AtomicBool::new(false),
@@ -369,7 +368,9 @@ impl PartitionView {
     }
 
     pub(in crate::log) fn set_log_start_offset(&self, offset: Offset) {
-        self.log_start_offset.store(offset, Ordering::SeqCst);
+        if self.log_start_offset.swap(offset, Ordering::SeqCst) != offset {
+            self.waiters.changed();
+        }
     }
 
     pub(in crate::log) fn set_end(&self, end: End) {
@@ -453,21 +454,5 @@ impl PartitionView {
             let known = epochs.latest().map_or(epoch, |known| known.epoch);
             Some((known, unwritten.start_offset))
         })
-    }
-
-    /// Whether a read at `offset` must check its first records. That reads a file, so the caller needs a thread that
-    /// may wait for the disk.
-    pub fn is_cold(&self, offset: Offset) -> bool {
-        if offset >= self.cold_end.load(Ordering::Relaxed) {
-            return false;
-        }
-        let segments = self.segments.load();
-        let at = segments.partition_point(|segment| segment.base_offset() <= offset);
-        segments.get(at.saturating_sub(1)).is_some_and(|segment| segment.verified().is_cold())
-    }
-
-    /// Marks the records below `offset` as found on the disk, not appended by this process.
-    pub(in crate::log) fn set_cold_end(&self, offset: Offset) {
-        self.cold_end.store(offset, Ordering::Relaxed);
     }
 }

@@ -197,7 +197,8 @@ fn copy_here(
     id: TopicIdPartition,
     state: &PartitionRegistration,
 ) -> Option<Arc<PartitionView>> {
-    state.is_in_sync(parts.config.node_id()).then(|| parts.table.get(&id)?.open_view())?
+    let replica = parts.table.get(&id).filter(|replica| !replica.device().is_stuck())?;
+    replica.open_view().filter(|_| state.is_in_sync(parts.config.node_id()))
 }
 
 /// The timestamp of the batch with the record at `offset`, or of the first batch if retention has deleted the record.

@@ -93,7 +93,7 @@ impl Seen {
             return Level::Failing;
         }
         let level_of = |trouble: &Trouble| match trouble.kind {
-            Kind::Full(_) | Kind::Reported => Level::Failing,
+            Kind::Full(_) | Kind::Hung | Kind::Reported => Level::Failing,
             Kind::Offline => Level::Degraded,
             Kind::Unanswered => Level::Well,
         };

@@ -10,6 +10,9 @@ pub(super) fn cause(trouble: &Trouble) -> Option<Cause> {
         Kind::Full(true) => Cause::new(format!("broker {id} takes no records: its disk is full"))
             .next("delete topics or records, lower retention.ms, or enlarge the disk; no restart is needed")
             .next("see what takes the room: vltava log-dirs --describe"),
+        Kind::Hung => Cause::new(format!("a disk of broker {id} does not answer"))
+            .next("look at the volume, and at the kernel's log of that machine")
+            .next("its replicas have handed over where others are in sync, and return by themselves"),
         Kind::Reported => Cause::new(format!("a part of broker {id} does not work"))
             .next(format!("look for errors in the log of broker {id}")),
         Kind::Full(false) | Kind::Offline | Kind::Unanswered => return None,

@@ -1,0 +1,69 @@
+//! Takes a partition's actor to the threads of another log directory after its log has moved there. Otherwise it would
+//! still wait for the old disk, and the partitions of the old disk for the new one.
+//!
+//! The log stays open, and written appends keep waiting for their followers. Messages that arrive in the moment between
+//! the two actors are refused before they have any effect, and their senders try again.
+
+use std::fmt;
+
+use actix::{ActorContext, Context};
+
+use super::committing::Uncommitted;
+use super::{PartitionActor, State};
+use crate::log::Log;
+
+/// The state that the next actor goes on with.
+pub(in crate::partition) struct Handover {
+    log: Box<Log>,
+    uncommitted: Uncommitted,
+}
+
+impl fmt::Debug for Handover {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Handover")
+    }
+}
+
+impl PartitionActor {
+    /// Whether the log has moved, and this actor waits for no sync and no coordinator. Later work asks again.
+    fn may_hand_over(&self) -> bool {
+        self.home.is_some_and(|home| home != self.spec.replica.log_dir())
+            && !self.syncing
+            && self.unsynced.is_empty()
+            && self.verifying.is_empty()
+    }
+
+    /// Ends this actor if its log has moved. The supervisor starts the next one on the right thread.
+    pub(super) fn follow_move(&self, ctx: &mut Context<Self>) {
+        if self.may_hand_over() {
+            Self::alone(ctx, Self::hand_over);
+        }
+    }
+
+    fn hand_over(&mut self, ctx: &mut Context<Self>) {
+        if !self.may_hand_over() {
+            return;
+        }
+        match std::mem::replace(&mut self.state, State::AtRest) {
+            State::Open(log) => {
+                let uncommitted = std::mem::take(&mut self.uncommitted);
+                *self.spec.replica.handover.lock() = Some(Box::new(Handover { log, uncommitted }));
+                self.home = None;
+                self.watch.move_on();
+                ctx.stop();
+            }
+            other => self.state = other,
+        }
+    }
+
+    /// Goes on with the state of the last actor, if that has left any.
+    pub(super) fn take_over(&mut self, ctx: &mut Context<Self>) {
+        let Some(handover) = self.spec.replica.handover.lock().take() else { return };
+        let Handover { mut log, uncommitted } = *handover;
+        // A message with new settings may have been refused.
+        log.update_config(self.spec.replica.settings().log.clone());
+        (self.state, self.uncommitted) = (State::Open(log), uncommitted);
+        self.commit(ctx);
+        self.check_log(ctx);
+    }
+}

@@ -1,0 +1,157 @@
+//! Judges one disk by the calls that wait for it. Pure.
+//!
+//! A call that takes long proves nothing: a busy disk needs seconds to sync a segment. It only starts a probe, one
+//! small synced write, which a busy disk answers and a hung one does not. Time is counted in looks, so that a pause of
+//! the whole process is not held against the disk.
+
+use std::time::Duration;
+
+use crate::device::{Health, Waits};
+
+/// The time between two looks.
+pub(super) const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// A call that waits so long starts a probe.
+const SUSPICIOUS: Duration = Duration::from_secs(1);
+/// A write that waits so long stalls the disk.
+const STALLED: Duration = Duration::from_millis(1_250);
+/// The first time for which a disk must answer before its replicas return, and the longest.
+const RECOVERY: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(64)];
+/// After so long without a hang, the next one counts as the first.
+const FORGIVEN: Duration = Duration::from_secs(600);
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(super) struct Machine {
+    health: Health,
+    /// The time in the present state of health.
+    age: Duration,
+    /// For how long the running probe has waited; none if there is none.
+    probe: Option<Duration>,
+    /// For how long each look has found a read or a write waiting.
+    blocked: Duration,
+    /// The time that the disk must stay in [`Health::Recovering`]; zero before the first hang.
+    recovery: Duration,
+}
+
+impl Machine {
+    pub(super) const fn health(&self) -> Health {
+        self.health
+    }
+
+    /// For how long the disk has had its present health.
+    pub(super) const fn age(&self) -> Duration {
+        self.age
+    }
+
+    /// Whether a write has been waiting for seconds.
+    pub(super) fn is_blocked(&self, waits: Waits) -> bool {
+        waits.write >= STALLED && self.blocked > LOOK_EVERY
+    }
+
+    /// One look at the disk. True if a probe must be started. Without a `timeout` every disk counts as healthy.
+    pub(super) fn look(&mut self, waits: Waits, timeout: Option<Duration>) -> bool {
+        let Some(timeout) = timeout else {
+            *self = Self { probe: self.probe, ..Self::default() };
+            return false;
+        };
+        let wait = waits.read.max(waits.write);
+        self.blocked =
+            if wait >= LOOK_EVERY { wait.min(self.blocked + LOOK_EVERY) } else { Duration::ZERO };
+        self.probe = self.probe.map(|waited| waited + LOOK_EVERY);
+        self.age += LOOK_EVERY;
+        // A disk may answer the probe, and repeat one bad sector for minutes.
+        let hangs = self.probe.is_some_and(|waited| waited + SUSPICIOUS >= timeout)
+            || self.blocked >= timeout.max(SUSPICIOUS) * 2;
+        let answers = self.probe.is_none() && wait < SUSPICIOUS;
+        match self.health {
+            Health::Healthy | Health::Recovering if hangs => {
+                let is_first = self.health == Health::Healthy && self.age >= FORGIVEN;
+                let doubled = if is_first { Duration::ZERO } else { self.recovery * 2 };
+                self.recovery = doubled.clamp(RECOVERY[0], RECOVERY[1]);
+                self.enter(Health::Hung);
+            }
+            Health::Hung if answers => self.enter(Health::Recovering),
+            Health::Recovering if answers && self.age >= self.recovery => {
+                self.enter(Health::Healthy)
+            }
+            _ => {}
+        }
+        let is_wanted = self.health == Health::Recovering || wait.max(waits.long) >= SUSPICIOUS;
+        let starts = is_wanted && self.probe.is_none();
+        if starts {
+            self.probe = Some(Duration::ZERO);
+        }
+        starts
+    }
+
+    /// The probe has ended, with or without an error.
+    pub(super) const fn probed(&mut self) {
+        self.probe = None;
+    }
+
+    const fn enter(&mut self, health: Health) {
+        (self.health, self.age) = (health, Duration::ZERO);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TIMEOUT: Option<Duration> = Some(Duration::from_secs(6));
+
+    /// Looks for `seconds`, while `waits` gives the waits by the time so far. Gives the changes of health with their
+    /// times in ms.
+    fn watch(
+        machine: &mut Machine,
+        seconds: u32,
+        answers_probes: bool,
+        waits: fn(Duration) -> Waits,
+    ) -> Vec<(u128, Health)> {
+        let mut changes = Vec::new();
+        for passed in (1..=seconds * 2).map(|looks| LOOK_EVERY * looks) {
+            if answers_probes {
+                machine.probed();
+            }
+            let before = machine.health();
+            machine.look(waits(passed), TIMEOUT);
+            changes.extend(
+                (machine.health() != before).then(|| (passed.as_millis(), machine.health())),
+            );
+        }
+        changes
+    }
+
+    fn write(write: Duration) -> Waits {
+        Waits { write, ..Waits::default() }
+    }
+
+    #[test]
+    fn a_disk_that_hangs_again_must_answer_for_longer() {
+        let mut machine = Machine::default();
+        for healthy_at in [2_500, 4_500, 8_500] {
+            assert_eq!(watch(&mut machine, 20, false, write), [(6_000, Health::Hung)]);
+            let changes = watch(&mut machine, 20, true, |_| Waits::default());
+            assert_eq!(changes, [(500, Health::Recovering), (healthy_at, Health::Healthy)]);
+        }
+    }
+
+    #[test]
+    fn a_busy_disk_stays_healthy() {
+        let busy =
+            |long| Waits { long, read: Duration::from_secs(3), write: Duration::from_secs(2) };
+        assert_eq!(watch(&mut Machine::default(), 300, true, busy), []);
+    }
+
+    #[test]
+    fn one_call_that_never_ends_counts_although_probes_are_answered() {
+        assert_eq!(watch(&mut Machine::default(), 60, true, write), [(12_000, Health::Hung)]);
+    }
+
+    #[test]
+    fn a_pause_of_the_process_is_not_held_against_the_disk() {
+        let (mut machine, after_pause) = (Machine::default(), write(Duration::from_secs(600)));
+        assert!(machine.look(after_pause, TIMEOUT));
+        assert!(machine.health() == Health::Healthy && !machine.is_blocked(after_pause));
+    }
+}

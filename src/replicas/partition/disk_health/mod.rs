@@ -1,0 +1,34 @@
+//! Finds disks that do not answer, and has their replicas step aside until they do again.
+//!
+//! ```text
+//!            a probe gets no answer                    it does again
+//! Healthy ───────────────────────────▶ Hung ──────────────────────────────▶ Recovering ──▶ Healthy
+//!                                      leaders hand over,                   replicas stay away for a time
+//!                                      followers leave the in-sync sets     that doubles with each hang
+//! ```
+//!
+//! `machine` judges one disk, and [`actor`] does that for all and acts on it. A replica steps aside as a damaged one
+//! does: it reports its directory as lost, which Kafka's controller understands too, and the manager reports the true
+//! directory afterwards. No record is touched. It returns as any follower that has caught up.
+//!
+//! The last replica in sync stays, and so does a leader that has not heard from another one since its disk hangs.
+
+pub mod actor;
+mod machine;
+
+use std::sync::atomic::Ordering;
+
+use super::replica::Replica;
+use crate::device::Health;
+
+impl Replica {
+    /// Whether a follower must not fetch because of its disk: its leader would take it back into the in-sync set. One
+    /// that writers wait for does not sit out the recovery.
+    pub(crate) fn stays_away(&self) -> bool {
+        match self.device().health() {
+            Health::Healthy => false,
+            Health::Hung => true,
+            Health::Recovering => !self.may_be_elected() && self.may_repair.load(Ordering::Acquire),
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! The partitions of a fetch that need the disk: their log is not open, or their records are not in the page cache.
+//!
+//! The connection's thread never waits for that. In a session, the other partitions do not either: a task loads the
+//! records, and the partition has news when they are there. So a follower that copies an old partition goes on
+//! acknowledging the others. A response without a session must have all partitions, and waits unless the disk is stuck.
+
+use std::sync::{Arc, OnceLock};
+
+use crate::api::fetch_session::Load;
+use crate::error::{Error, ErrorCode};
+use crate::log::news::{News, Slot};
+use crate::log::view::{FetchData, PartitionView, ReadRange};
+use crate::partition::replica::Replica;
+use crate::types::Offset;
+
+/// Stands for the offset in a load that only opens the log.
+const OPENING: Offset = -1;
+
+/// The way in which one partition of a session loads its records.
+pub(in crate::api) struct Loader<'a> {
+    pub(super) load: &'a mut Option<Box<Load>>,
+    pub(super) news: &'a Arc<News>,
+    pub(super) slot: Slot,
+}
+
+/// The state of the load for one offset.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    /// There is none, and the records may be in the page cache.
+    Needless,
+    /// There is none, and the last one has found that the reader is in old records.
+    Needed,
+    Running,
+    Ended,
+}
+
+impl Loader<'_> {
+    fn state(&self, from: Offset) -> State {
+        match self.load.as_deref().map(|load| (load.from == from, load.ended.get())) {
+            Some((true, None)) => State::Running,
+            Some((true, Some(_))) => State::Ended,
+            Some((false, Some(true))) => State::Needed,
+            _ => State::Needless,
+        }
+    }
+
+    /// Starts a load. Its errors are left to the read that follows.
+    fn start(&mut self, from: Offset, work: impl Future<Output = bool> + 'static) {
+        let (ended, news, slot) = (Arc::new(OnceLock::new()), self.news.clone(), self.slot);
+        let end = ended.clone();
+        let task = tokio::task::spawn_local(async move {
+            let is_old = work.await;
+            end.get_or_init(|| is_old);
+            news.wake(slot);
+        });
+        *self.load = Some(Box::new(Load { from, ended, task: task.abort_handle() }));
+    }
+}
+
+/// The view of the open log; none while it is being opened.
+pub(super) async fn open(
+    replica: &Arc<Replica>,
+    loader: &mut Option<Loader<'_>>,
+) -> Result<Option<Arc<PartitionView>>, ErrorCode> {
+    if let Some(view) = replica.open_view() {
+        return Ok(Some(view));
+    }
+    match loader.as_mut().map(|loader| (loader.state(OPENING), loader)) {
+        Some((State::Running, _)) => Ok(None),
+        Some((State::Needless | State::Needed, loader)) => {
+            let replica = replica.clone();
+            loader.start(OPENING, async move {
+                drop(replica.device().unless_stuck(replica.view()).await);
+                false
+            });
+            Ok(None)
+        }
+        Some((State::Ended, _)) | None => {
+            replica.device().unless_stuck(replica.view()).await?.map(Some)
+        }
+    }
+}
+
+/// The records of `range`; none while they are being loaded. Slices of up to `copy_max` bytes may be copied.
+pub(super) async fn read(
+    replica: &Arc<Replica>,
+    view: &PartitionView,
+    (mut range, copy_max): (ReadRange, usize),
+    loader: Option<Loader<'_>>,
+) -> Result<Option<FetchData>, Error> {
+    if range.max_bytes == 0 && !range.min_one {
+        // No batch fits, so none is looked for.
+        range.up_to = range.up_to.min(range.from);
+    }
+    let state = loader.as_ref().filter(|_| range.from < range.up_to).map(|it| it.state(range.from));
+    if state == Some(State::Running) {
+        return Ok(None);
+    }
+    // Even a look at pages that are missing makes the kernel start to read them, on this thread.
+    if state != Some(State::Needed)
+        && let Some(found) = view.read_cached(range, copy_max)
+    {
+        return found.map(Some);
+    }
+    match loader.filter(|_| state != Some(State::Ended)) {
+        Some(mut loader) => {
+            let replica = replica.clone();
+            loader.start(range.from, async move {
+                replica.load(range).await.is_ok_and(|(_, is_old)| is_old)
+            });
+            Ok(None)
+        }
+        None => replica.load(range).await.map(|(found, _)| Some(found)),
+    }
+}

@@ -1,0 +1,211 @@
+//! Reads the partitions of a fetch in the plan's order, until the response is full. If there is too little, it waits
+//! for news and reads another round.
+//!
+//! A round reads all partitions again that have something, because records may have been deleted or the leader may have
+//! changed. It passes over those that were quiet and have no news; in a session they are not even in the plan.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::fetch_access::{find, refused};
+use super::fetch_cold::Loader;
+use super::fetch_read::{self, Limits, Read, Rest, Room, decrypted, nearby};
+use super::fetch_remote::RemoteReads;
+use crate::api::context::Call;
+use crate::api::fetch_session::{Interest, Plan, Wanted};
+use crate::api::{deadline, permissions};
+use crate::log::news::{News, Slot, Subscription};
+use crate::partition::replica::Replica;
+
+/// How long a response without records waits for those on their way from the disk, whatever `max_wait_ms` says.
+const LOAD_WAIT_MAX: Duration = Duration::from_secs(2);
+
+/// The state of one request.
+struct Rounds<'a> {
+    call: &'a Call,
+    limits: &'a Limits,
+    news: Arc<News>,
+    /// Whether the response may leave out partitions that need the disk.
+    is_incremental: bool,
+    remote: RemoteReads,
+    is_first: bool,
+    /// The results so far, in the plan's order.
+    reads: Vec<Read>,
+    /// For each partition of the plan.
+    steps: Vec<Steps>,
+}
+
+/// The things that happen once in a request for a partition.
+#[derive(Clone, Copy, Default)]
+struct Steps {
+    /// The check of the permission has failed.
+    is_refused: bool,
+    /// The follower has told the leader how far it is. It learns nothing while it waits.
+    has_reported: bool,
+}
+
+/// Reads the partitions, and decrypts the records that need it. Waits while there is too little and time is left. The
+/// plan grows by the partitions of its session that have news meanwhile.
+pub(in crate::api) async fn gather(call: &Call, plan: &mut Plan, limits: &Limits) -> Vec<Read> {
+    let mut rounds = Rounds {
+        call,
+        limits,
+        news: plan.news.clone(),
+        is_incremental: plan.is_incremental(),
+        remote: RemoteReads::default(),
+        is_first: true,
+        reads: Vec::with_capacity(plan.wanted.len()),
+        steps: Vec::with_capacity(plan.wanted.len()),
+    };
+    let begun = Instant::now();
+    let mut has_waited = false;
+    loop {
+        rounds.read(plan).await;
+        let Some(end) = rounds.wait_end(plan, begun) else { return decrypted(rounds.reads).await };
+        // Otherwise a partition that always has news would keep the thread.
+        if std::mem::replace(&mut has_waited, true) {
+            tokio::task::yield_now().await;
+        }
+        let news = pin!(poll_fn(|cx| rounds.news.poll_urgent(cx)));
+        deadline::until(end, rounds.remote.ended_or(news)).await;
+        call.context.fetch_sessions.lock().extend(plan, call.context.clock.monotonic());
+    }
+}
+
+impl Rounds<'_> {
+    /// The time of the next round if nothing happens until then; none if the response leaves.
+    fn wait_end(&mut self, plan: &Plan, begun: Instant) -> Option<Instant> {
+        let (reads, limits) = (&self.reads, self.limits);
+        let is_loading =
+            reads.iter().any(|read| matches!(read.rest, Rest::Opening | Rest::Loading));
+        let awaits_disk = is_loading && reads.iter().all(|read| read.slices.is_empty());
+        let wait = if awaits_disk { limits.max_wait.max(LOAD_WAIT_MAX) } else { limits.max_wait };
+        let counted: usize = reads.iter().map(Read::counted).sum();
+        let is_enough = counted >= limits.min_bytes && !awaits_disk;
+        let end = match self.remote.wait_end(reads, limits, begun + wait) {
+            Some(end) => end,
+            None if is_enough || plan.is_empty || reads.iter().any(Read::ends_wait) => return None,
+            None => begun + wait,
+        };
+        let withheld = reads.iter().filter_map(|read| read.withheld);
+        (Instant::now() < end).then(|| withheld.fold(end, Instant::min))
+    }
+
+    /// One round.
+    async fn read(&mut self, plan: &mut Plan) {
+        let new = &plan.wanted[self.steps.len()..];
+        if !new.is_empty() {
+            let refused = refused(self.call, new, self.limits.follower.is_some());
+            let is_refused = (0..new.len()).map(|at| refused.get(at) == Some(&true));
+            self.steps
+                .extend(is_refused.map(|is_refused| Steps { is_refused, ..Steps::default() }));
+        }
+        self.remote.begin_round();
+        let (mut room, mut looks) = (Room { left: self.limits.max_bytes, min_one: true }, 0);
+        for (at, (wanted, (slot, interest))) in
+            plan.wanted.iter().zip(&mut plan.interests).enumerate()
+        {
+            let is_quiet = self.reads.get(at).is_some_and(|read| match read.rest {
+                Rest::Nothing => true,
+                Rest::Opening | Rest::Loading => interest.is_loading(),
+                Rest::Unknown => false,
+            });
+            if is_quiet && !interest.has_changed(plan.level) {
+                continue;
+            }
+            let found = match self.steps[at].is_refused {
+                true => Err(permissions::FETCH.error),
+                false => find(self.call, wanted, self.limits.follower.is_some()),
+            };
+            let read = match found {
+                Ok(replica) => {
+                    let read = self.look(&replica, wanted, (*slot, interest), room).await;
+                    self.report(&replica, wanted, at, read)
+                }
+                Err(code) => Read::failed(wanted.partition, code),
+            };
+            room.min_one &= read.slices.is_empty();
+            room.left = room.left.saturating_sub(read.bytes());
+            match self.reads.get_mut(at) {
+                Some(earlier) => *earlier = read,
+                None => self.reads.push(read),
+            }
+            looks += 1;
+        }
+        self.call.context.metrics.fetched_partitions.fetch_add(looks, Ordering::Relaxed);
+        self.is_first = false;
+    }
+
+    /// Reads one partition, and listens to its news from before that on.
+    async fn look(
+        &mut self,
+        replica: &Arc<Replica>,
+        wanted: &Wanted,
+        (slot, interest): (Slot, &mut Interest),
+        room: Room,
+    ) -> Read {
+        let (call, limits) = (self.call, self.limits);
+        let (waiters, watch) = (replica.waiters(), limits.watch());
+        interest.subscription.take_if(|known| !known.is_for(waiters, watch));
+        let subscribe = || Subscription::new(waiters, watch, &self.news, slot);
+        let subscription = interest.subscription.get_or_insert_with(subscribe);
+        subscription.begin_read();
+        if let Some(read) = nearby(call, replica, wanted, limits) {
+            return read;
+        }
+        let loader = Loader { load: &mut interest.load, news: &self.news, slot };
+        let loader = self.is_incremental.then_some(loader);
+        let read = match limits.follower.map_or(0, |follower| follower.wait_ms(call, replica)) {
+            0 => fetch_read::read(replica, wanted, limits, room, loader).await,
+            // A follower beyond the quota gets no records, and waits.
+            wait_ms => {
+                let read = fetch_read::read(
+                    replica,
+                    wanted,
+                    limits,
+                    Room { left: 0, min_one: false },
+                    loader,
+                )
+                .await;
+                let until = Instant::now() + Duration::from_millis(wait_ms.unsigned_abs());
+                Read { counted: 0, withheld: Some(until), ..read }
+            }
+        };
+        if let Some(follower) = limits.follower {
+            follower.charge(call, replica, read.bytes());
+        }
+        if let Some(end) = read.end {
+            subscription.end_read(end);
+        }
+        self.remote.complete((call, limits), (replica, wanted), (room.left, room.min_one), read)
+    }
+
+    /// Tells the leader how far a follower is, and finds out whether the leader needs more from it.
+    fn report(
+        &mut self,
+        replica: &Arc<Replica>,
+        wanted: &Wanted,
+        at: usize,
+        mut read: Read,
+    ) -> Read {
+        let Some(follower) = self.limits.follower else { return read };
+        // Only a request that has just arrived brings a follower in sync: its log may have failed during the wait.
+        let may_report = self.is_first || follower.is_in_sync(replica);
+        if read.end.is_some()
+            && may_report
+            && !std::mem::replace(&mut self.steps[at].has_reported, true)
+        {
+            read = follower.report(self.call, replica, wanted, read);
+        }
+        read.is_awaited = follower.is_awaited(replica);
+        if read.rest == Rest::Nothing && !follower.is_settled(self.call, replica, wanted) {
+            read.rest = Rest::Unknown;
+        }
+        read
+    }
+}

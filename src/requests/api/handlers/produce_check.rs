@@ -1,0 +1,129 @@
+//! Checks the records of one batch of a produce request, so that the partition's actor only assigns offsets and writes.
+//!
+//! Most batches are checked on the connection's thread. One that is large when unpacked goes to another thread, or it
+//! would delay the small requests of other connections.
+
+use std::sync::{Arc, LazyLock};
+
+use bytes::Bytes;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+use crate::api::context::{Call, Context};
+use crate::api::schemas::validation::{self, Lack};
+use crate::error::ErrorCode;
+use crate::partition::replica::Replica;
+use crate::wire::compression::Codec;
+use crate::wire::records::{self, BatchHeader, Options, Rejected, Target, Validated};
+
+/// The largest batch that is unpacked or packed on the connection's thread, in bytes.
+const PACKED_HERE_MAX: usize = 32 << 10;
+/// The most that it may unpack to there, in bytes.
+const UNPACKED_HERE_MAX: usize = 256 << 10;
+
+/// The checks that run on other threads at once: one for each core.
+static ASIDE: LazyLock<Semaphore> =
+    LazyLock::new(|| Semaphore::new(std::thread::available_parallelism().map_or(1, usize::from)));
+
+/// The state of the check of a batch.
+pub(super) enum Check {
+    /// It has its result.
+    Done(Result<Validated, Rejected>),
+    /// It needs something of the schema registry.
+    Lacks(Lack),
+    /// It needs another thread: see [`aside`].
+    Heavy(Arc<Replica>),
+}
+
+/// Checks a batch on this thread, unless that takes long. `has_latest_schemas`: this broker has caught up with the
+/// schema registry since the request came.
+pub(super) fn here(
+    context: &Context,
+    replica: &Arc<Replica>,
+    records: Bytes,
+    has_latest_schemas: bool,
+) -> Check {
+    let is_packed = BatchHeader::parse(&records)
+        .is_ok_and(|it| it.is_some_and(|it| it.codec() != Ok(Codec::None)));
+    let mut options = options(context, replica);
+    let packs = matches!(options.compression, Target::To(target) if target.codec != Codec::None);
+    if (is_packed || packs) && records.len() > PACKED_HERE_MAX {
+        return Check::Heavy(replica.clone());
+    }
+    options.max_unpacked_bytes = options.max_unpacked_bytes.min(UNPACKED_HERE_MAX);
+    match check(context, replica, records, &options, has_latest_schemas) {
+        // A batch that cannot be unpacked within the lower limit may be sound.
+        Check::Done(Err(rejected)) if is_packed && rejected.record_errors.is_empty() => {
+            Check::Heavy(replica.clone())
+        }
+        checked => checked,
+    }
+}
+
+/// Checks a batch on another thread. The time counts for the client's quota.
+pub(super) async fn aside(
+    call: &Call,
+    replica: Arc<Replica>,
+    records: Bytes,
+    has_latest_schemas: bool,
+) -> Check {
+    let (context, _permit) = (call.context.clone(), ASIDE.acquire().await);
+    let checking = crate::blocking::spawn_blocking(move || {
+        let (begun, options) = (Instant::now(), options(&context, &replica));
+        (check(&context, &replica, records, &options, has_latest_schemas), begun.elapsed())
+    });
+    let Ok((checked, took)) = checking.await else {
+        return Check::Done(Err(rejected(ErrorCode::UnknownServerError)));
+    };
+    call.meter.iter().for_each(|meter| meter.add(took));
+    checked
+}
+
+fn options<'a>(context: &Context, replica: &'a Replica) -> Options<'a> {
+    replica.settings().check_options(&replica.name.topic, replica.id.partition, context.clock.now())
+}
+
+fn check(
+    context: &Context,
+    replica: &Replica,
+    records: Bytes,
+    options: &Options<'_>,
+    is_final: bool,
+) -> Check {
+    let (config, mut lack) = (&replica.settings().config, None);
+    let checked = match [config.key_schemas, config.value_schemas] {
+        [None, None] => records::check(records, options),
+        wanted => {
+            validation::check(&context.schemas, records, options, (wanted, is_final), &mut lack)
+        }
+    };
+    lack.map_or(Check::Done(checked), Check::Lacks)
+}
+
+/// Counts a batch of so many bytes that was refused.
+pub(super) fn count_refusal(
+    context: &Context,
+    replica: &Replica,
+    bytes: usize,
+    rejected: &Rejected,
+) {
+    // As in Kafka, errors that clients handle by themselves do not count as failed appends.
+    let is_failure = !matches!(
+        rejected.code,
+        ErrorCode::MessageTooLarge
+            | ErrorCode::RecordListTooLarge
+            | ErrorCode::CorruptMessage
+            | ErrorCode::NotLeaderOrFollower
+            | ErrorCode::UnknownTopicOrPartition
+            | ErrorCode::KafkaStorageError
+    );
+    replica.traffic().records_refused(bytes, is_failure);
+    if let Some(fault) = rejected.fault {
+        context.metrics.topics.refused(fault);
+    }
+}
+
+/// A refusal with the usual message of its code.
+pub(super) fn rejected(code: ErrorCode) -> Rejected {
+    Rejected { code, message: code.message().to_owned(), record_errors: Vec::new(), fault: None }
+}

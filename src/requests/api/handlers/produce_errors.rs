@@ -1,0 +1,106 @@
+//! The parts of a produce response for partitions that have failed: the error, and the leader to ask instead.
+
+use crate::api::context::Call;
+use crate::api::verification::sends_message;
+use crate::error::{ApiError, ErrorCode};
+use crate::metadata::Image;
+use crate::partition::replica::Replica;
+use crate::types::NONE;
+use crate::wire::messages::produce::{
+    BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse,
+    ProduceResponse,
+};
+use crate::wire::records::{self, Rejected};
+
+pub(super) fn failure(index: i32, replica: &Replica, error: ApiError) -> PartitionProduceResponse {
+    PartitionProduceResponse {
+        index,
+        error_code: error.code.code(),
+        base_offset: -1,
+        current_leader: current_leader(error.code, Some(replica)),
+        error_message: if sends_message(&error) { error.message } else { None },
+        ..Default::default()
+    }
+}
+
+pub(super) fn rejection(
+    index: i32,
+    replica: Option<&Replica>,
+    rejected: Rejected,
+) -> PartitionProduceResponse {
+    let error_message = rejected.client_message().map(str::to_owned);
+    let told = |error: records::RecordError| BatchIndexAndErrorMessage {
+        batch_index: error.batch_index,
+        batch_index_error_message: Some(error.message),
+        ..Default::default()
+    };
+    PartitionProduceResponse {
+        index,
+        error_code: rejected.code.code(),
+        error_message,
+        record_errors: rejected.record_errors.into_iter().map(told).collect(),
+        base_offset: -1,
+        current_leader: current_leader(rejected.code, replica),
+        ..Default::default()
+    }
+}
+
+/// The current leader (KIP-951), for errors that are due to asking another node.
+fn current_leader(code: ErrorCode, replica: Option<&Replica>) -> LeaderIdAndEpoch {
+    match (code, replica) {
+        (ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch, Some(replica)) => {
+            LeaderIdAndEpoch {
+                leader_id: replica.leader(),
+                leader_epoch: replica.leader_epoch(),
+                ..Default::default()
+            }
+        }
+        _ => LeaderIdAndEpoch::default(),
+    }
+}
+
+/// Adds the addresses of the current leaders, since version 10.
+pub(super) fn tell_leaders(call: &Call, response: &mut ProduceResponse) {
+    if call.version >= 10 {
+        add_registered_leaders(&call.context.image.load(), response);
+        response.node_endpoints = node_endpoints(call, response);
+        return;
+    }
+    for partition in response.responses.iter_mut().flat_map(|topic| &mut topic.partition_responses)
+    {
+        partition.current_leader = LeaderIdAndEpoch::default();
+    }
+}
+
+/// Adds the leaders of partitions that this node has no replica of, for example after a move. The metadata has them.
+fn add_registered_leaders(image: &Image, response: &mut ProduceResponse) {
+    for topic in &mut response.responses {
+        for partition in &mut topic.partition_responses {
+            let leader = &mut partition.current_leader;
+            if partition.error_code == ErrorCode::NotLeaderOrFollower.code()
+                && leader.leader_epoch == NONE
+                && let Some(known) = image.topics.partition_by_id(topic.topic_id, partition.index)
+            {
+                (leader.leader_id, leader.leader_epoch) = (known.leader, known.leader_epoch);
+            }
+        }
+    }
+}
+
+fn node_endpoints(call: &Call, response: &ProduceResponse) -> Vec<NodeEndpoint> {
+    let mut leaders: Vec<i32> = response
+        .responses
+        .iter()
+        .flat_map(|topic| &topic.partition_responses)
+        .map(|partition| partition.current_leader.leader_id)
+        .filter(|leader| *leader >= 0)
+        .collect();
+    leaders.sort_unstable();
+    leaders.dedup();
+    let image = call.context.image.load();
+    let endpoint = |node_id| {
+        let (host, port, rack) = call.way_to(&image, node_id)?;
+        Some(NodeEndpoint { node_id, host, port, rack, ..Default::default() })
+    };
+    leaders.into_iter().filter_map(endpoint).collect()
+}

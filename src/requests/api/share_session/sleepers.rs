@@ -1,0 +1,62 @@
+//! The idle partitions of a share session. No request looks at them until their logs have news.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+
+use crate::log::news::{Level, News, Slot, Subscription};
+use crate::types::TopicIdPartition;
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(super) struct Sleepers {
+    pub(super) news: Arc<News>,
+    subscriptions: HashMap<TopicIdPartition, (Slot, Subscription)>,
+    ids: HashMap<Slot, TopicIdPartition>,
+    /// Wraps around.
+    next_slot: Slot,
+}
+
+impl Sleepers {
+    pub(super) fn len(&self) -> usize {
+        self.subscriptions.len()
+    }
+
+    /// Wakes all partitions.
+    pub(super) fn into_ids(self) -> BTreeSet<TopicIdPartition> {
+        self.subscriptions.into_keys().collect()
+    }
+
+    /// Lets a partition sleep, if `subscribe` finds it idle. True if it does.
+    pub(super) fn add(
+        &mut self,
+        id: TopicIdPartition,
+        subscribe: impl FnOnce(&Arc<News>, Slot) -> Option<Subscription>,
+    ) -> bool {
+        self.next_slot = self.next_slot.wrapping_add(1);
+        let slot = self.next_slot;
+        let Some(subscription) = Some(slot)
+            .filter(|slot| !self.ids.contains_key(slot))
+            .and_then(|slot| subscribe(&self.news, slot))
+        else {
+            return false;
+        };
+        self.ids.insert(slot, id);
+        self.subscriptions.insert(id, (slot, subscription));
+        true
+    }
+
+    /// Takes a partition out, if it is asleep.
+    pub(super) fn remove(&mut self, id: &TopicIdPartition) {
+        if let Some((slot, _)) = self.subscriptions.remove(id) {
+            self.ids.remove(&slot);
+        }
+    }
+
+    /// Wakes the partitions with news.
+    pub(super) fn take_woken(&mut self) -> Vec<TopicIdPartition> {
+        let mut woken = Vec::new();
+        self.news.take(Level::Routine, |slot| woken.extend(self.ids.remove(&slot)));
+        woken.iter().for_each(|id| drop(self.subscriptions.remove(id)));
+        woken
+    }
+}
