@@ -52,7 +52,7 @@ impl Node {
 
     fn start() -> Self {
         let dir = scratch();
-        let process = Process::start(dir.path(), &[]);
+        let process = Process::start(dir.path(), 1, &[]);
         let address = process.address.clone();
         Self { address, pid: process.child.id(), _started: Some((process, dir)) }
     }

@@ -1,36 +1,27 @@
-//! Measures a whole node over loopback: single requests, pipelined requests, a waiting reader, and a start.
+//! Measures a whole node over loopback: single requests, pipelined requests, a waiting reader, a wide fetch, a start.
 //!
-//! The node is its own process, started from the bench profile's binary. The client is one thread with a plain socket,
-//! so that little of the time is the client's. `VLTAVA_BENCH_DIR` chooses the disk.
+//! The node is its own process, started from the bench profile's binary.
+//! `VLTAVA_BENCH_DIR` chooses the disk.
 
 #![allow(missing_docs)]
 
+mod peer;
 mod process;
 mod scratch;
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use vltava_protocol::types::Uuid;
-use vltava_protocol::wire::exchange;
-use vltava_protocol::wire::message::Request;
 use vltava_protocol::wire::messages::api_versions::ApiVersionsRequest;
-use vltava_protocol::wire::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
 use vltava_protocol::wire::messages::fetch::{FetchPartition, FetchRequest, FetchTopic};
 use vltava_protocol::wire::messages::metadata::{MetadataRequest, MetadataRequestTopic};
-use vltava_protocol::wire::messages::produce::{
-    PartitionProduceData, ProduceRequest, TopicProduceData,
-};
-use vltava_protocol::wire::records::BatchBuilder;
 
+use peer::{Peer, batch, frame, produce};
 use process::Process;
 use scratch::scratch;
-
-const NOW: i64 = 1_700_000_000_000;
 
 /// Keeps what is written to the disk bounded, however long a bench goes on.
 const SETTINGS: [&str; 2] =
@@ -41,86 +32,20 @@ struct Node(Process);
 
 impl Node {
     fn start(dir: &Path) -> Self {
-        Self(Process::start(dir, &SETTINGS))
+        Self(Process::start(dir, 1, &SETTINGS))
     }
 
     fn connect(&self) -> Peer {
-        let stream = TcpStream::connect(&self.0.address).expect("a connection");
-        stream.set_nodelay(true).expect("set");
-        Peer { stream, buffer: Vec::new() }
+        Peer::connect(&self.0.address)
     }
 
-    /// Makes a topic of one partition, and gives its id.
+    /// Makes a topic of one partition with one record, and gives its id.
     fn topic(&self, name: &str) -> Uuid {
         let mut peer = self.connect();
-        let topic = CreatableTopic {
-            name: name.to_owned(),
-            num_partitions: 1,
-            replication_factor: 1,
-            ..Default::default()
-        };
-        let create =
-            CreateTopicsRequest { topics: vec![topic], timeout_ms: 10_000, ..Default::default() };
-        let made = peer.ask(&create, 7);
-        let made = made.topics.first().expect("an answer for the topic");
-        assert_eq!(made.error_code, 0);
-        let (topic_id, end) = (made.topic_id, Instant::now() + Duration::from_secs(10));
-        while peer.produce(topic_id, &batch(100)) != 0 {
-            assert!(Instant::now() < end, "nobody leads the partition");
-        }
+        let topic_id = peer.create(name, vec![vec![1]]);
+        peer.produce_when_led(topic_id, 0);
         topic_id
     }
-}
-
-/// A client that waits for each answer, or counts them.
-struct Peer {
-    stream: TcpStream,
-    buffer: Vec<u8>,
-}
-
-impl Peer {
-    fn send(&mut self, frame: &[u8]) {
-        self.stream.write_all(frame).expect("sent");
-    }
-
-    /// The bytes of the next answer, without its length.
-    fn receive(&mut self) -> &[u8] {
-        let mut length = [0; 4];
-        self.stream.read_exact(&mut length).expect("an answer");
-        self.buffer.resize(u32::from_be_bytes(length) as usize, 0);
-        self.stream.read_exact(&mut self.buffer).expect("an answer");
-        &self.buffer
-    }
-
-    fn ask<R: Request>(&mut self, request: &R, version: i16) -> R::Response {
-        self.send(&frame(request, version));
-        exchange::decode::<R>(Bytes::copy_from_slice(self.receive()), version).expect("an answer")
-    }
-
-    fn produce(&mut self, topic_id: Uuid, records: &Bytes) -> i16 {
-        let answer = self.ask(&produce(topic_id, records), 13);
-        answer.responses[0].partition_responses[0].error_code
-    }
-}
-
-fn frame<R: Request>(request: &R, version: i16) -> Bytes {
-    exchange::frame(request, version, 0, Some("bench")).expect("a small request")
-}
-
-fn batch(size: usize) -> Bytes {
-    let mut builder = BatchBuilder::new();
-    let value = vec![b'x'; size.min(1_000)];
-    while builder.is_empty() || builder.uncompressed_size() + value.len() + 10 <= size {
-        builder.append(NOW, None, Some(&value));
-    }
-    builder.build()
-}
-
-fn produce(topic_id: Uuid, records: &Bytes) -> ProduceRequest {
-    let partition = PartitionProduceData { records: Some(records.clone()), ..Default::default() };
-    let topic =
-        TopicProduceData { topic_id, partition_data: [partition].into(), ..Default::default() };
-    ProduceRequest { acks: 1, timeout_ms: 30_000, topic_data: [topic].into(), ..Default::default() }
 }
 
 fn fetch(topic_id: Uuid, offset: i64, max_bytes: i32, max_wait_ms: i32) -> FetchRequest {
@@ -163,7 +88,7 @@ fn one_at_a_time(c: &mut Criterion) {
         "metadata of a topic",
         frame(&MetadataRequest { topics: Some(vec![topic]), ..Default::default() }, 12),
     );
-    exchange("produce 1 KB", frame(&produce(topic_id, &batch(1_000)), 13));
+    exchange("produce 1 KB", frame(&produce(topic_id, 0, &batch(1_000)), 13));
     exchange("fetch 1 KB", frame(&fetch(topic_id, 2, 1_100, 0), 17));
     group.finish();
 }
@@ -192,8 +117,8 @@ fn full_pipes(c: &mut Criterion) {
             });
         });
     };
-    run("produce 1 KB", 1_000, frame(&produce(topic_id, &batch(1_000)), 13));
-    run("produce 1 MB", 1_000_000, frame(&produce(topic_id, &batch(1_000_000)), 13));
+    run("produce 1 KB", 1_000, frame(&produce(topic_id, 0, &batch(1_000)), 13));
+    run("produce 1 MB", 1_000_000, frame(&produce(topic_id, 0, &batch(1_000_000)), 13));
     run("fetch 1 MB", 1_000_000, frame(&fetch(topic_id, 1_000, 1_000_000, 0), 17));
     group.finish();
 }
@@ -204,10 +129,8 @@ fn long_poll(c: &mut Criterion) {
     let node = Node::start(dir.path());
     let topic_id = node.topic("poll");
     let (mut writer, mut reader) = (node.connect(), node.connect());
-    let record = frame(&produce(topic_id, &batch(100)), 13);
+    let record = frame(&produce(topic_id, 0, &batch(100)), 13);
     let mut next = 1;
-    while writer.produce(topic_id, &batch(100)) != 0 {}
-    next += 1;
     c.bench_function("long poll", |b| {
         b.iter(|| {
             reader.send(&frame(&fetch(topic_id, next, 1 << 20, 10_000), 17));
@@ -218,6 +141,39 @@ fn long_poll(c: &mut Criterion) {
             next += 1;
         });
     });
+}
+
+/// The same for a reader whose session has many more partitions, all of them idle. The time should not grow with them.
+fn wide_fetch(c: &mut Criterion) {
+    let dir = scratch();
+    let node = Node::start(dir.path());
+    let mut group = c.benchmark_group("wide fetch");
+    for partitions in [1, 100, 10_000] {
+        let (mut writer, mut reader) = (node.connect(), node.connect());
+        let topic_id = writer.create(&format!("wide-{partitions}"), vec![vec![1]; partitions]);
+        writer.produce_when_led(topic_id, 0);
+        let mut request = fetch(topic_id, 0, 1 << 20, 0);
+        let first = request.topics[0].partitions[0].clone();
+        let others =
+            (1..partitions as i32).map(|partition| FetchPartition { partition, ..first.clone() });
+        request.topics[0].partitions.extend(others);
+        request.session_epoch = 0;
+        request.session_id = reader.ask(&request, 17).session_id;
+        request.topics[0].partitions.truncate(1);
+        request.max_wait_ms = 10_000;
+        let record = frame(&produce(topic_id, 0, &batch(100)), 13);
+        group.bench_function(format!("{partitions} partitions"), |b| {
+            b.iter(|| {
+                request.session_epoch += 1;
+                request.topics[0].partitions[0].fetch_offset += 1;
+                reader.send(&frame(&request, 17));
+                writer.send(&record);
+                writer.receive();
+                assert!(reader.receive().len() > 100, "the record has come");
+            });
+        });
+    }
+    group.finish();
 }
 
 fn start(c: &mut Criterion) {
@@ -240,5 +196,5 @@ fn start(c: &mut Criterion) {
     group.finish();
 }
 
-criterion_group!(benches, one_at_a_time, full_pipes, long_poll, start);
+criterion_group!(benches, one_at_a_time, full_pipes, long_poll, wide_fetch, start);
 criterion_main!(benches);

@@ -1,21 +1,26 @@
-//! The node that is measured, as a process of its own with a directory of its own. Killed in the end.
+//! The node or cluster that is measured, as a process of its own with a directory of its own. Ended in the end.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
+use rustix::process::{Pid, Signal, kill_process};
+
 /// See the module.
 pub(crate) struct Process {
     pub(crate) child: Child,
+    /// The addresses of all brokers, separated by commas.
     pub(crate) address: String,
+    is_cluster: bool,
 }
 
 impl Process {
-    /// Starts it with these settings, and returns when it serves.
-    pub(crate) fn start(dir: &Path, settings: &[&str]) -> Self {
+    /// Starts so many nodes with these settings, and returns when it serves.
+    pub(crate) fn start(dir: &Path, nodes: u16, settings: &[&str]) -> Self {
         let mut child = Command::new(env!("CARGO_BIN_EXE_vltava"))
             .args(["dev", "--port", "0", "--dir"])
             .arg(dir)
+            .args((nodes > 1).then(|| format!("--nodes={nodes}")))
             .args(settings.iter().flat_map(|setting| ["--override", setting]))
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
@@ -28,14 +33,15 @@ impl Process {
             .find(|line| line.starts_with("vltava is running: "))
             .expect("a node that serves");
         let address = line.rsplit(' ').next().expect("an address").to_owned();
-        Self { child, address }
+        Self { child, address, is_cluster: nodes > 1 }
     }
 }
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // It may be gone already.
-        let _ = self.child.kill();
+        // It may be gone already. A cluster must end its nodes.
+        let signal = if self.is_cluster { Signal::TERM } else { Signal::KILL };
+        let _ = kill_process(Pid::from_child(&self.child), signal);
         let _ = self.child.wait();
     }
 }
