@@ -14,7 +14,8 @@ use peer::{Peer, batch, frame, produce};
 use process::Process;
 use scratch::scratch;
 
-const IDLE_PARTITIONS: i32 = 3_000;
+/// `cargo test` only checks that the benchmark runs.
+const IDLE_PARTITIONS: i32 = if cfg!(debug_assertions) { 30 } else { 3_000 };
 
 fn replicated(c: &mut Criterion) {
     let dir = scratch();
@@ -41,7 +42,7 @@ fn replicated(c: &mut Criterion) {
     measure(&mut peer, "1 MB", 1_000_000);
     let idle = peer.create("idle", vec![vec![1, 2, 3]; IDLE_PARTITIONS as usize]);
     (0..IDLE_PARTITIONS).for_each(|partition| peer.produce_when_led(idle, partition));
-    measure(&mut peer, "1 KB, 3,000 idle partitions", 1_000);
+    measure(&mut peer, &format!("1 KB, {IDLE_PARTITIONS} idle partitions"), 1_000);
     group.finish();
 }
 

@@ -148,7 +148,9 @@ fn wide_fetch(c: &mut Criterion) {
     let dir = scratch();
     let node = Node::start(dir.path());
     let mut group = c.benchmark_group("wide fetch");
-    for partitions in [1, 100, 10_000] {
+    // `cargo test` only checks that the benchmark runs.
+    let most = if cfg!(debug_assertions) { 200 } else { 10_000 };
+    for partitions in [1, 100, most] {
         let (mut writer, mut reader) = (node.connect(), node.connect());
         let topic_id = writer.create(&format!("wide-{partitions}"), vec![vec![1]; partitions]);
         writer.produce_when_led(topic_id, 0);
