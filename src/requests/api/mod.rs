@@ -65,6 +65,7 @@ mod isolation;
 mod latest_offsets;
 pub mod mirrors;
 mod only_vltava;
+mod outdated;
 mod permissions;
 pub(crate) mod producer_ids;
 mod quorum;
@@ -202,7 +203,9 @@ pub fn dispatch(
         client_id,
         meter: meter.clone(),
     };
-    let answer = (row.serve)(call, reader)?;
+    let software = session.software.get().map(|(name, _)| name.as_str());
+    let away = (row.key == ApiKey::Metadata).then(|| outdated::send_away(&call, software));
+    let answer = away.flatten().map_or_else(|| (row.serve)(call, reader), Ok)?;
     // A fetch says so itself, on a listener for brokers.
     let by_follower = session.is_controllers() || session.by_follower.load(Ordering::Relaxed);
     let slot = ApiSlot::new(api_key, row.key.name(), by_follower);

@@ -12,6 +12,7 @@
 
 use crate::api::answer::Pending;
 use crate::api::context::{Call, Head, ListenerKind};
+use crate::api::outdated;
 use crate::api::quorum::has_dynamic_voters;
 use crate::api::table::{decode, served};
 use crate::api::{Refusal, frame};
@@ -45,6 +46,9 @@ pub(crate) fn handle(call: Call, reader: Reader) -> Result<Pending, Refusal> {
     if let Err(code) = check(&call, &request) {
         let response = ApiVersionsResponse { error_code: code.code(), ..Default::default() };
         return Ok(answered(call.head(), &response));
+    }
+    if let Some(end) = outdated::send_away(&call, Some(&request.client_software_name)) {
+        return Ok(end);
     }
     let mut response = response(&call);
     let has_store = call.context.partitions.diskless().is_some();

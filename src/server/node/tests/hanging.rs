@@ -13,6 +13,7 @@ use crate::error::ErrorCode;
 use crate::testing::until;
 use crate::types::NodeId;
 use crate::wire::messages::create_topics::CreatableReplicaAssignment;
+use crate::wire::messages::metadata::MetadataRequest;
 
 /// A controller, and the brokers 2 and 3 with two disks each and a third one for the metadata.
 async fn cluster() -> [Node; 3] {
@@ -119,8 +120,11 @@ fn a_broker_whose_metadata_disk_hangs_is_fenced_until_it_answers() {
         assert_eq!(write(&sick, 0).await, 0);
         sick.set_disk_fault(Path::new("/meta"), Fault::Hang);
         until(|| leads(&other, "t", 0) && !other.image().cluster.is_alive(2)).await;
+        let leaders = MetadataRequest::default();
+        assert!(sick.ask(&leaders, 12).await.is_none(), "it would name itself as the leader");
         sick.end_disk_faults();
         until(|| other.image().cluster.is_alive(2) && in_sync(&other, 0) == [2, 3]).await;
+        assert!(sick.ask(&leaders, 12).await.is_some());
         for node in [sick, other, controller] {
             node.stop().await;
         }
